@@ -1,44 +1,4 @@
-//! One binary `vltava`: arguments and output, nothing else.
-//!
-//! `vltava <noun> <verb>` is `<noun>/<verb>.rs`, or `<noun>.rs` where the verbs are few. A verb asks the client library and
-//! returns a report, which is printed as text or as JSON (`output/`).
-
-mod acls;
-mod api_versions;
-mod bench;
-mod certs;
-mod cluster;
-mod completion;
-mod config_file;
-mod configs;
-mod connect;
-mod dev;
-mod exit;
-mod features;
-mod format;
-mod groups;
-mod input;
-mod kafka;
-mod log;
-mod logdirs;
-mod login_file;
-mod output;
-mod parse;
-mod partitions;
-mod password;
-mod profile;
-mod quorum;
-mod quotas;
-mod registry;
-mod schemas;
-mod serve;
-mod settings;
-mod stdio;
-mod tokens;
-mod topics;
-mod transactions;
-mod users;
-mod worker;
+//! The `vltava` binary: selects a command of the crates `commands`, `node` or `kafka-tools`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -46,8 +6,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use runtime::heap;
 use serde_json::json;
-
-use crate::output::terminal;
+use terminal::exit::Failure;
 
 /// Blocks are freed on other threads than they are made on: frames by whoever answers last. By its count connections know what their
 /// requests hold.
@@ -64,39 +23,39 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Serve(serve::Serve),
-    Dev(dev::Dev),
-    Format(format::Format),
-    Produce(stdio::produce::Produce),
-    Consume(stdio::consume::Consume),
-    Topics(topics::Topics),
-    Groups(groups::Groups),
-    Schemas(schemas::Schemas),
-    Configs(configs::Configs),
-    Cluster(cluster::Cluster),
-    Quorum(quorum::Quorum),
-    Features(features::Features),
+    Serve(node::serve::Serve),
+    Dev(node::dev::Dev),
+    Format(node::format::Format),
+    Produce(commands::stdio::produce::Produce),
+    Consume(commands::stdio::consume::Consume),
+    Topics(commands::topics::Topics),
+    Groups(commands::groups::Groups),
+    Schemas(commands::schemas::Schemas),
+    Configs(commands::configs::Configs),
+    Cluster(commands::cluster::Cluster),
+    Quorum(commands::quorum::Quorum),
+    Features(commands::features::Features),
     #[command(name = "logdirs")]
-    LogDirs(logdirs::LogDirs),
-    Partitions(partitions::Partitions),
-    ApiVersions(api_versions::ApiVersions),
-    Transactions(transactions::Transactions),
-    Acls(acls::Acls),
-    Users(users::Users),
-    Quotas(quotas::Quotas),
-    Tokens(tokens::Tokens),
-    Connect(worker::Connect),
-    Profile(profile::Profile),
-    Certs(certs::Certs),
-    Registry(registry::Registry),
-    Log(log::Log),
-    Bench(bench::Bench),
-    Completion(completion::Completion),
+    LogDirs(commands::logdirs::LogDirs),
+    Partitions(commands::partitions::Partitions),
+    ApiVersions(commands::api_versions::ApiVersions),
+    Transactions(commands::transactions::Transactions),
+    Acls(commands::acls::Acls),
+    Users(commands::users::Users),
+    Quotas(commands::quotas::Quotas),
+    Tokens(commands::tokens::Tokens),
+    Connect(node::worker::Connect),
+    Profile(commands::profile::Profile),
+    Certs(commands::certs::Certs),
+    Registry(node::registry::Registry),
+    Log(commands::log::Log),
+    Bench(commands::bench::Bench),
+    Completion(commands::completion::Completion),
 }
 
 fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
-    if let Some(code) = kafka::run(&words) {
+    if let Some(code) = kafka_tools::run(&words) {
         return code;
     }
     // Looked for in the words, so that it holds for a verb that is called wrongly as well.
@@ -136,15 +95,15 @@ fn main() -> ExitCode {
         Command::Registry(command) => command.run(),
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),
-        Command::Completion(command) => command.run(command_line().subcommands(kafka::commands())),
+        Command::Completion(command) => command.run(command_line().subcommands(kafka_tools::commands())),
     };
-    let report = if as_json { exit::Failure::report_as_json } else { exit::Failure::report };
+    let report = if as_json { Failure::report_as_json } else { Failure::report };
     result.unwrap_or_else(report)
 }
 
 /// The whole command line; its help names Kafka's tools as well.
 fn command_line() -> clap::Command {
-    let tools: Vec<&str> = kafka::names().collect();
+    let tools: Vec<&str> = kafka_tools::names().collect();
     Arguments::command().after_help(format!(
         "Apache Kafka's tools, with the same flags and output: vltava {}. A link to vltava with one of these names \
          also runs the tool.\n\nExit codes: 0 success, 1 failure, 2 usage error.",

@@ -12,10 +12,12 @@ const LEVELS: &[(u8, &[&str])] = &[
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health"]),
-    (6, &["broker", "streams", "registry", "connect-api"]),
+    (6, &["broker", "streams", "registry", "connect-api", "planner"]),
     (7, &["connect", "connectors", "console"]),
-    (8, &["testkit"]),
-    (9, &["cli"]),
+    (8, &["testkit", "terminal"]),
+    (9, &["commands", "node"]),
+    (10, &["kafka-tools"]),
+    (11, &["cli"]),
 ];
 
 /// Decisions are pure: these crates may not see the operating system's crate.
@@ -124,6 +126,46 @@ const BROKER: Layers = &[
 fn broker_modules_import_from_lower_layers_only() {
     // In test builds, `tasks` runs on the simulation's executor.
     assert_eq!(layer_violations("broker", BROKER), ["tasks imports simulation"]);
+}
+
+const TERMINAL: Layers = &[
+    &["screen", "stop"],
+    &["output"],
+    &["exit", "parse"],
+    &["input"],
+    &["pairs", "password"],
+    &["login_file", "meta_properties", "profiles"],
+    &["config_file", "connect"],
+];
+
+#[rustfmt::skip]
+const COMMANDS: Layers = &[
+    &["groups", "quorum", "schemas", "topics"],
+    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
+      "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+];
+
+const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev"]];
+
+#[rustfmt::skip]
+const KAFKA_TOOLS: Layers = &[
+    &["date_format", "deprecated", "java", "patterns", "printed"],
+    &["arguments", "exceptions", "formatter"],
+    &["consumer_groups", "features", "server"],
+    &["streams_application_reset"],
+    &["acls", "broker_api_versions", "cluster", "configs", "connect", "console_consumer", "console_producer",
+      "consumer_perf_test", "delegation_tokens", "delete_records", "dump_log", "get_offsets", "groups",
+      "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test", "reassign_partitions", "storage",
+      "streams_groups", "topics", "transactions"],
+];
+
+#[test]
+fn command_line_modules_import_from_lower_layers_only() {
+    for (folder, layers) in
+        [("terminal", TERMINAL), ("commands", COMMANDS), ("node", NODE), ("kafka-tools", KAFKA_TOOLS)]
+    {
+        assert_eq!(layer_violations(folder, layers), [""; 0], "{folder}");
+    }
 }
 
 /// The imports of the crate in `crates/<folder>` that do not lead to a lower layer, and the errors of the table itself.

@@ -1,0 +1,325 @@
+//! `vltava acls list|add|remove`: who may do what.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use vltava_client::{
+    Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, Granted, PatternFilter, PatternType,
+};
+
+/// The name of the one cluster.
+pub const CLUSTER: &str = "kafka-cluster";
+
+/// Manage access control lists (ACLs).
+#[derive(Debug, Args)]
+pub struct Acls {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(List),
+    Add(Add),
+    Remove(Remove),
+}
+
+/// List all ACLs, or those that match a resource or a principal.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava acls list
+  vltava acls list --topic orders              includes wildcard and prefixed ACLs that match
+  vltava acls list --principal User:alice --json")]
+struct List {
+    #[command(flatten)]
+    resources: Resources,
+    /// Only ACLs of this principal, such as User:alice.
+    #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
+    principal: Option<String>,
+}
+
+/// Add an ACL for each combination of principal, operation, host and resource.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava acls add --principal User:alice --operation read,describe --topic orders
+  vltava acls add --principal User:alice --operation read --group shop- --prefixed
+  vltava acls add --principal 'User:*' --operation all --topic secrets --deny")]
+struct Add {
+    #[command(flatten)]
+    resources: Resources,
+    #[command(flatten)]
+    entry: Entry,
+}
+
+/// Remove ACLs.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava acls remove --principal User:alice --topic orders           all ACLs of this principal on this topic
+  vltava acls remove --principal User:alice --operation write --topic orders")]
+struct Remove {
+    #[command(flatten)]
+    resources: Resources,
+    /// Treat the resource names as prefixes.
+    #[arg(long)]
+    prefixed: bool,
+    /// The principal, such as User:alice; may be repeated.
+    #[arg(long, value_name = "KIND:NAME", value_parser = principal)]
+    principal: Vec<String>,
+    /// Only for this operation; may be repeated.
+    #[arg(long, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
+    operation: Vec<Granted>,
+}
+
+/// The resources of the ACLs. Each flag may be repeated; `*` matches all names.
+#[derive(Debug, Args)]
+struct Resources {
+    /// A topic.
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A group.
+    #[arg(long, value_name = "ID")]
+    group: Vec<String>,
+    /// The cluster resource.
+    #[arg(long)]
+    cluster: bool,
+    /// A transactional id.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// A delegation token, by its id.
+    #[arg(long, value_name = "ID")]
+    delegation_token: Vec<String>,
+    /// A user for whom other principals may create delegation tokens, such as User:alice.
+    #[arg(long, value_name = "KIND:NAME")]
+    user: Vec<String>,
+}
+
+/// The principals, operations, hosts and permission type of the ACLs.
+#[derive(Debug, Args)]
+struct Entry {
+    /// The principal, such as User:alice; may be repeated. User:* matches all users.
+    #[arg(long, required = true, value_name = "KIND:NAME", value_parser = principal)]
+    principal: Vec<String>,
+    /// The operation, such as read, write, describe, alter-configs or all; may be repeated.
+    #[arg(long, required = true, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
+    operation: Vec<Granted>,
+    /// Only from this IP address or CIDR range, such as 10.0.0.0/8; may be repeated.
+    #[arg(long, value_name = "ADDRESS", default_value = "*")]
+    host: Vec<String>,
+    /// Treat the resource names as prefixes.
+    #[arg(long)]
+    prefixed: bool,
+    /// Deny the operations. A deny ACL overrides any allow ACL.
+    #[arg(long)]
+    deny: bool,
+}
+
+/// An operation by Kafka's name, however it is written: `DescribeConfigs`, `describe-configs`, `DESCRIBE_CONFIGS`.
+pub fn operation(text: &str) -> Result<Granted, String> {
+    let plain = |name: &str| name.replace(['-', '_'], "").to_lowercase();
+    let wanted = plain(text.trim());
+    if wanted == "all" {
+        return Ok(Granted::All);
+    }
+    let known = AclOperation::ALL.into_iter().find(|known| plain(known.name()) == wanted);
+    known.map(Granted::One).ok_or_else(|| {
+        let mut names = vec!["all".to_owned()];
+        names.extend(AclOperation::ALL.iter().map(|it| it.name().to_lowercase().replace('_', "-")));
+        let nearest = config::nearest_of(names.iter().map(String::as_str), &text.to_lowercase());
+        let nearest = nearest.map(|nearest| format!(": did you mean '{nearest}'?")).unwrap_or_default();
+        format!("expected one of {}{nearest}", names.join(", "))
+    })
+}
+
+/// Kafka's name of what an entry is about.
+pub fn operation_name(granted: Granted) -> &'static str {
+    match granted {
+        Granted::All => "ALL",
+        Granted::One(operation) => operation.name(),
+    }
+}
+
+fn principal(text: &str) -> Result<String, String> {
+    match text.split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected a principal type and name, such as User:alice".to_owned()),
+    }
+}
+
+impl Resources {
+    fn all(&self) -> Vec<(AclResourceType, &str)> {
+        fn named(kind: AclResourceType, names: &[String]) -> Vec<(AclResourceType, &str)> {
+            names.iter().map(|name| (kind, name.as_str())).collect()
+        }
+        let mut all = named(AclResourceType::Topic, &self.topic);
+        all.extend(named(AclResourceType::Group, &self.group));
+        all.extend(self.cluster.then_some((AclResourceType::Cluster, CLUSTER)));
+        all.extend(named(AclResourceType::TransactionalId, &self.transactional_id));
+        all.extend(named(AclResourceType::DelegationToken, &self.delegation_token));
+        all.extend(named(AclResourceType::User, &self.user));
+        all
+    }
+
+    /// The same where there must be some.
+    fn some(&self) -> Result<Vec<(AclResourceType, &str)>, Failure> {
+        match self.all() {
+            all if all.is_empty() => {
+                Err(Failure::usage("no resource was given; use --topic, --group, --cluster or another resource flag"))
+            }
+            all => Ok(all),
+        }
+    }
+}
+
+impl Acls {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Acls { connect, verb } = self;
+        connect.run(async |admin: Admin| match verb {
+            Verb::List(verb) => verb.run(&admin).await,
+            Verb::Add(verb) => verb.run(&admin).await,
+            Verb::Remove(verb) => verb.run(&admin).await,
+        })
+    }
+}
+
+impl List {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let about = self.resources.all();
+        let of = |part: Option<&(AclResourceType, &str)>| AclFilter {
+            kind: part.map(|(kind, _)| *kind),
+            name: part.map(|(_, name)| (*name).to_owned()),
+            pattern: if part.is_some() { PatternFilter::Match } else { PatternFilter::Any },
+            principal: self.principal.clone(),
+            ..AclFilter::default()
+        };
+        let filters: Vec<AclFilter> =
+            if about.is_empty() { vec![of(None)] } else { about.iter().map(|it| of(Some(it))).collect() };
+        let mut found = Vec::new();
+        for filter in &filters {
+            found.extend(admin.describe_acls(filter).await?);
+        }
+        found.sort();
+        found.dedup();
+        let mut report = Report::new();
+        tell(&mut report, &found, "no ACLs");
+        Ok(report)
+    }
+}
+
+impl Add {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let (about, entry) = (self.resources.some()?, &self.entry);
+        let mut acls = Vec::new();
+        for (kind, name) in about {
+            for principal in &entry.principal {
+                for &operation in &entry.operation {
+                    acls.extend(entry.host.iter().map(|host| Acl {
+                        kind,
+                        pattern: if entry.prefixed { PatternType::Prefixed } else { PatternType::Literal },
+                        name: name.into(),
+                        principal: principal.into(),
+                        host: host.into(),
+                        operation,
+                        permission: if entry.deny { AclPermission::Deny } else { AclPermission::Allow },
+                    }));
+                }
+            }
+        }
+        let (mut report, mut added) = (Report::new(), Vec::new());
+        for (acl, outcome) in admin.create_acls(acls).await {
+            match outcome {
+                Ok(()) => added.push(acl),
+                Err(error) => report.fail("entry", words(&acl), &error),
+            }
+        }
+        tell(&mut report, &added, "nothing was added");
+        Ok(report)
+    }
+}
+
+impl Remove {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        fn each<T: Clone>(values: &[T]) -> Vec<Option<T>> {
+            if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
+        }
+        let pattern = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+        let mut filters = Vec::new();
+        for (kind, name) in self.resources.some()? {
+            for principal in each(&self.principal) {
+                filters.extend(each(&self.operation).into_iter().map(|operation| AclFilter {
+                    kind: Some(kind),
+                    name: Some(name.to_owned()),
+                    pattern: PatternFilter::Exactly(pattern),
+                    principal: principal.clone(),
+                    operation,
+                    ..AclFilter::default()
+                }));
+            }
+        }
+        let (mut report, mut removed) = (Report::new(), Vec::new());
+        for (filter, outcome) in admin.delete_acls(filters).await {
+            match outcome {
+                Ok(gone) => removed.extend(gone),
+                Err(error) => report.fail("entries of", filter.name.unwrap_or_default(), &error),
+            }
+        }
+        removed.sort();
+        removed.dedup();
+        tell(&mut report, &removed, "no matching ACLs");
+        Ok(report)
+    }
+}
+
+fn tell(report: &mut Report, acls: &[Acl], empty: &str) {
+    let mut table = Table::new(&["PRINCIPAL", "HOST", "MAY", "OPERATION", "RESOURCE", "NAME"]);
+    for acl in acls {
+        table.row([
+            acl.principal.to_string(),
+            acl.host.to_string(),
+            if acl.permission == AclPermission::Allow { "yes" } else { "no" }.to_owned(),
+            operation_name(acl.operation).to_owned(),
+            acl.kind.name().to_owned(),
+            shown_name(acl),
+        ]);
+    }
+    report.table(&table, empty);
+    report.set("acls", acls.iter().map(document).collect::<Vec<_>>());
+}
+
+/// A beginning of names ends with an ellipsis.
+fn shown_name(acl: &Acl) -> String {
+    if acl.pattern == PatternType::Prefixed { format!("{}…", acl.name) } else { acl.name.to_string() }
+}
+
+fn words(acl: &Acl) -> String {
+    format!("{} {} {} {}", acl.principal, operation_name(acl.operation), acl.kind.name(), shown_name(acl))
+}
+
+fn document(acl: &Acl) -> Value {
+    json!({
+        "principal": acl.principal.as_str(), "host": acl.host.as_str(), "operation": operation_name(acl.operation),
+        "permission": if acl.permission == AclPermission::Allow { "ALLOW" } else { "DENY" },
+        "resource": acl.kind.name(), "name": acl.name.as_str(),
+        "pattern": if acl.pattern == PatternType::Prefixed { "PREFIXED" } else { "LITERAL" },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_are_read_however_they_are_written() {
+        for text in ["DescribeConfigs", "describe-configs", "DESCRIBE_CONFIGS"] {
+            assert_eq!(operation(text), Ok(Granted::One(AclOperation::DescribeConfigs)));
+        }
+        assert_eq!(operation("All"), Ok(Granted::All));
+        assert!(operation("reed").unwrap_err().ends_with("did you mean 'read'?"));
+    }
+}

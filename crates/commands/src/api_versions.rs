@@ -1,0 +1,80 @@
+//! `vltava api-versions`: what each node speaks.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash};
+use vltava_client::{Admin, NodeApiVersions};
+
+/// Show the APIs and versions that each node supports.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava api-versions
+  vltava api-versions --node 1 --json")]
+pub struct ApiVersions {
+    #[command(flatten)]
+    connect: Connect,
+    /// Only this node; may be repeated.
+    #[arg(long, value_name = "ID")]
+    node: Vec<i32>,
+}
+
+impl ApiVersions {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let ApiVersions { connect, node: wanted } = self;
+        connect.run(async |admin: Admin| {
+            let (mut report, mut nodes) = (Report::new(), Vec::new());
+            let spoken = admin.api_versions().await?;
+            let known: Vec<i32> = spoken.keys().copied().collect();
+            for (id, outcome) in spoken {
+                if !wanted.is_empty() && !wanted.contains(&id) {
+                    continue;
+                }
+                match outcome {
+                    Ok(spoken) => {
+                        if !nodes.is_empty() {
+                            report.line("");
+                        }
+                        report.line(format!("node {id} at {}", spoken.address));
+                        report.table(&table(&spoken), "nothing");
+                        nodes.push(document(id, &spoken));
+                    }
+                    Err(error) => report.fail("node", id, &error),
+                }
+            }
+            for id in wanted.iter().filter(|id| !known.contains(id)) {
+                report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
+            }
+            report.set("nodes", Value::Array(nodes));
+            Ok(report)
+        })
+    }
+}
+
+fn table(spoken: &NodeApiVersions) -> Table {
+    let mut table = Table::new(&["KEY", "API", "LOWEST", "HIGHEST", "USED HERE"]);
+    for (api, versions) in &spoken.versions {
+        table.row([
+            api.to_string(),
+            NodeApiVersions::api_name(*api).unwrap_or("(unknown)").to_owned(),
+            versions.start().to_string(),
+            versions.end().to_string(),
+            dash(spoken.usable(*api)),
+        ]);
+    }
+    table
+}
+
+fn document(id: i32, spoken: &NodeApiVersions) -> Value {
+    let apis = spoken.versions.iter().map(|(api, versions)| {
+        json!({
+            "key": api, "name": NodeApiVersions::api_name(*api), "lowest": versions.start(), "highest": versions.end(),
+            "usable": spoken.usable(*api),
+        })
+    });
+    json!({ "id": id, "address": spoken.address, "apis": apis.collect::<Vec<_>>() })
+}

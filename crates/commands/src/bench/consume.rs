@@ -1,0 +1,107 @@
+//! `vltava bench consume`.
+
+use std::time::Duration;
+
+use clap::Args;
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs::set;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use types::TopicPartition;
+use vltava_client::{Consumer, ConsumerConfig};
+
+use super::produce::{Load, write};
+use super::{Subject, rates};
+
+/// Without a record for so long, a topic has no more.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// Measure consumer throughput from the beginning of a topic.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava bench consume                                  writes a million records first
+  vltava bench consume --topic orders --records 100000
+  vltava bench consume --readers 10")]
+pub(crate) struct Consume {
+    #[command(flatten)]
+    subject: Subject,
+    #[command(flatten)]
+    load: Load,
+    /// Number of concurrent consumers; each reads all records.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    readers: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Read {
+    records: u64,
+    bytes: u64,
+}
+
+impl Consume {
+    pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        self.subject
+            .with_topic(connect, async |topic| {
+                if self.subject.topic.is_none() {
+                    write(&self.subject, connect, topic, self.load, 1, None).await?;
+                    terminal::progress("reading");
+                }
+                let began = Instant::now();
+                let mut reading = JoinSet::new();
+                for _ in 0..self.readers {
+                    let consumer = self.consumer(connect, topic).await?;
+                    reading.spawn(read(consumer, self.load.records));
+                }
+                let mut sum = Read::default();
+                while let Some(done) = reading.join_next().await {
+                    let done = done??;
+                    sum = Read { records: sum.records + done.records, bytes: sum.bytes + done.bytes };
+                }
+                let mut report = Report::new();
+                rates(&mut report, sum.records, sum.bytes, began.elapsed().as_secs_f64());
+                let wanted = self.load.records * self.readers;
+                if sum.records < wanted {
+                    terminal::warn(&format!("the topic has fewer than the {wanted} records requested"));
+                }
+                Ok(report)
+            })
+            .await
+    }
+
+    async fn consumer(&self, connect: &Connect, topic: &str) -> Result<Consumer, Failure> {
+        let mut pairs = self.subject.pairs(connect)?;
+        set(&mut pairs, "auto.offset.reset", "earliest");
+        let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        let mut consumer = Consumer::new(config)?;
+        let partitions = all_partitions(connect, topic).await?;
+        consumer.assign(partitions)?;
+        Ok(consumer)
+    }
+}
+
+/// Every partition of a topic.
+pub(super) async fn all_partitions(connect: &Connect, topic: &str) -> Result<Vec<TopicPartition>, Failure> {
+    let mut partitions = Vec::new();
+    for described in connect.admin()?.describe_topics([topic]).await.into_values() {
+        partitions.extend(described?.partitions.iter().map(|it| TopicPartition::new(topic, it.partition)));
+    }
+    Ok(partitions)
+}
+
+async fn read(mut consumer: Consumer, wanted: u64) -> Result<Read, Failure> {
+    let mut read = Read::default();
+    while read.records < wanted {
+        let records = consumer.poll(SILENCE).await?;
+        if records.is_empty() {
+            break;
+        }
+        read.records += records.len() as u64;
+        let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        read.bytes += records.iter().map(|record| length(&record.key) + length(&record.value)).sum::<u64>();
+    }
+    consumer.close().await?;
+    Ok(read)
+}

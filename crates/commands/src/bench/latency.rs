@@ -1,0 +1,140 @@
+//! `vltava bench latency`.
+
+use std::time::Duration;
+
+use clap::Args;
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs::{default, set};
+use tokio::time::Instant;
+use vltava_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
+
+use super::consume::all_partitions;
+use super::produce::{EVERY, positive};
+use super::{Subject, Times};
+
+/// The first records find connections that are not made yet: they are sent, and not counted.
+const WARM_UP: Duration = Duration::from_secs(1);
+/// A record that has not come by then is lost.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A record carries the moment at which it should have been sent.
+const MOMENT_BYTES: usize = 8;
+
+/// Measure end-to-end latency, from a record's scheduled send time until a consumer receives it.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava bench latency
+  vltava bench latency --rate 5000 --seconds 60 --client acks=all")]
+pub(crate) struct Latency {
+    #[command(flatten)]
+    subject: Subject,
+    /// Records per second.
+    #[arg(long, default_value = "1000", value_parser = positive)]
+    rate: f64,
+    /// Duration in seconds.
+    #[arg(long, default_value = "10", value_parser = positive)]
+    seconds: f64,
+    /// Record size in bytes, at least 8.
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = terminal::parse::bytes)]
+    size: usize,
+}
+
+impl Latency {
+    pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        self.subject
+            .with_topic(connect, async |topic| {
+                let mut consumer = self.consumer(connect, topic).await?;
+                // A consumer that has found the ends of its partitions hears of the first record.
+                for partition in consumer.assignment() {
+                    consumer.position(&partition).await?;
+                }
+                let began = Instant::now();
+                let warm_up = (WARM_UP.as_secs_f64() * self.rate).ceil() as u64;
+                let total = warm_up + (self.seconds * self.rate).ceil() as u64;
+                let sending = tokio::spawn(send(
+                    self.producer(connect)?,
+                    topic.to_owned(),
+                    vec![b'v'; self.size.max(MOMENT_BYTES)],
+                    Duration::from_secs_f64(1.0 / self.rate),
+                    total,
+                    began,
+                ));
+                let times = receive(&mut consumer, warm_up, total, began).await;
+                sending.await??;
+                consumer.close().await?;
+                let times = times?;
+                let mut report = Report::new();
+                report.line(format!("{} records, {} per second: {}", total - warm_up, self.rate, times.text()));
+                report.set("records", total - warm_up);
+                report.set("latency_ms", times.document());
+                Ok(report)
+            })
+            .await
+    }
+
+    fn producer(&self, connect: &Connect) -> Result<Producer, Failure> {
+        let mut pairs = self.subject.pairs(connect)?;
+        default(&mut pairs, "linger.ms", "0");
+        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        Ok(Producer::new(config)?)
+    }
+
+    async fn consumer(&self, connect: &Connect, topic: &str) -> Result<Consumer, Failure> {
+        let mut pairs = self.subject.pairs(connect)?;
+        set(&mut pairs, "auto.offset.reset", "latest");
+        let (config, _) = ConsumerConfig::from_properties(pairs).map_err(|error| connect.explain(&error))?;
+        let mut consumer = Consumer::new(config)?;
+        consumer.assign(all_partitions(connect, topic).await?)?;
+        Ok(consumer)
+    }
+}
+
+async fn send(
+    producer: Producer,
+    topic: String,
+    mut value: Vec<u8>,
+    pace: Duration,
+    total: u64,
+    began: Instant,
+) -> Result<(), Failure> {
+    for number in 0..total {
+        let moment = Duration::from_secs_f64(pace.as_secs_f64() * number as f64);
+        tokio::time::sleep_until(began + moment).await;
+        value[..MOMENT_BYTES].copy_from_slice(&(moment.as_nanos() as u64).to_be_bytes());
+        drop(producer.send(ProducerRecord::to(&topic).value(&value)).await?);
+    }
+    producer.close().await;
+    Ok(())
+}
+
+async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Instant) -> Result<Times, Failure> {
+    let (mut times, mut received) = (Times::new()?, 0);
+    let mut told = Duration::ZERO;
+    while received < total {
+        let records = consumer.poll(PATIENCE).await?;
+        let now = began.elapsed();
+        if records.is_empty() {
+            let seconds = PATIENCE.as_secs();
+            return Err(Failure::new(format!(
+                "received {received} of {total} records, and none in the last {seconds} s"
+            )));
+        }
+        if now >= told + EVERY {
+            told = now;
+            terminal::progress(&format!("{received} of {total} records received"));
+        }
+        for record in &records {
+            // Somebody else's records do not count.
+            let Some(moment) = record.value.as_ref().and_then(|value| value.first_chunk::<MOMENT_BYTES>()) else {
+                continue;
+            };
+            received += 1;
+            if received > warm_up {
+                times.add(now.saturating_sub(Duration::from_nanos(u64::from_be_bytes(*moment))));
+            }
+        }
+    }
+    Ok(times)
+}

@@ -1,0 +1,155 @@
+//! `vltava bench produce`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use vltava_client::{Delivery, Producer, ProducerConfig, ProducerRecord};
+
+use super::{Subject, Times, rates};
+
+/// Acknowledgements that are waited for at a time; the producer's own memory is the closer limit.
+const AHEAD: usize = 100_000;
+/// How often the terminal hears how far it has come.
+pub(super) const EVERY: Duration = Duration::from_millis(500);
+
+/// Measure producer throughput and acknowledgement latency.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava bench produce
+  vltava bench produce --records 5000000 --size 1024 --client acks=all --client compression.type=lz4
+  vltava bench produce --rate 2000 --producers 4")]
+pub(crate) struct Produce {
+    #[command(flatten)]
+    subject: Subject,
+    #[command(flatten)]
+    load: Load,
+    /// Maximum records per second, for all producers together.
+    #[arg(long, value_name = "RECORDS", value_parser = positive)]
+    rate: Option<f64>,
+    /// Number of concurrent producers.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    producers: u64,
+}
+
+/// The records to produce.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct Load {
+    /// Number of records.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) records: u64,
+    /// Record size in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = terminal::parse::bytes)]
+    pub(super) size: usize,
+}
+
+pub(super) fn positive(text: &str) -> Result<f64, String> {
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number > 0.0);
+    number.ok_or_else(|| "expected a number greater than 0".to_owned())
+}
+
+impl Produce {
+    pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        self.subject
+            .with_topic(connect, async |topic| {
+                let began = Instant::now();
+                let times = write(&self.subject, connect, topic, self.load, self.producers, self.rate).await?;
+                let seconds = began.elapsed().as_secs_f64();
+                let mut report = Report::new();
+                rates(&mut report, self.load.records, self.load.records * self.load.size as u64, seconds);
+                report.line(format!("acknowledged after {}", times.text()));
+                report.set("acknowledged_after_ms", times.document());
+                Ok(report)
+            })
+            .await
+    }
+}
+
+/// Writes all records and waits for the last acknowledgement.
+pub(super) async fn write(
+    subject: &Subject,
+    connect: &Connect,
+    topic: &str,
+    load: Load,
+    producers: u64,
+    rate: Option<f64>,
+) -> Result<Times, Failure> {
+    let sent = Arc::new(AtomicU64::new(0));
+    let mut running = JoinSet::new();
+    for number in 0..producers {
+        let (config, warnings) =
+            ProducerConfig::from_properties(subject.pairs(connect)?).map_err(|error| connect.explain(&error))?;
+        if number == 0 {
+            warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        }
+        let share = load.records / producers + u64::from(number < load.records % producers);
+        let pace = rate.map(|rate| Duration::from_secs_f64(producers as f64 / rate));
+        let one = One { producer: Producer::new(config)?, topic: topic.to_owned(), size: load.size, pace };
+        running.spawn(one.write(share, sent.clone()));
+    }
+    let mut times = Times::new()?;
+    let mut look = tokio::time::interval(EVERY);
+    loop {
+        tokio::select! {
+            done = running.join_next() => match done {
+                Some(done) => times.merge(&done??)?,
+                None => return Ok(times),
+            },
+            _ = look.tick() => {
+                terminal::progress(&format!("{} of {} records sent", sent.load(Ordering::Relaxed), load.records));
+            }
+        }
+    }
+}
+
+struct One {
+    producer: Producer,
+    topic: String,
+    size: usize,
+    pace: Option<Duration>,
+}
+
+impl One {
+    async fn write(self, records: u64, sent: Arc<AtomicU64>) -> Result<Times, Failure> {
+        let (ahead, acknowledged) = mpsc::channel(AHEAD);
+        let times = tokio::spawn(take_acknowledgements(acknowledged));
+        let value = vec![b'v'; self.size];
+        let began = Instant::now();
+        for number in 0..records {
+            // A record that is late counts from when it should have been sent.
+            let moment = match self.pace {
+                Some(pace) => {
+                    let moment = began + Duration::from_secs_f64(pace.as_secs_f64() * number as f64);
+                    tokio::time::sleep_until(moment).await;
+                    moment
+                }
+                None => Instant::now(),
+            };
+            let delivery = self.producer.send(ProducerRecord::to(&self.topic).value(&value)).await?;
+            sent.fetch_add(1, Ordering::Relaxed);
+            // Nobody listens where a record has failed: the reason comes from there.
+            if ahead.send((moment, delivery)).await.is_err() {
+                break;
+            }
+        }
+        drop(ahead);
+        self.producer.flush().await;
+        times.await?
+    }
+}
+
+async fn take_acknowledgements(mut deliveries: mpsc::Receiver<(Instant, Delivery)>) -> Result<Times, Failure> {
+    let mut times = Times::new()?;
+    while let Some((moment, delivery)) = deliveries.recv().await {
+        delivery.await?;
+        times.add(moment.elapsed());
+    }
+    Ok(times)
+}

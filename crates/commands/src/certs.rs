@@ -1,0 +1,143 @@
+//! `vltava certs dev`: an authority of one's own for development, and what it signs.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
+use runtime::Clock;
+use serde_json::json;
+use terminal::exit::Failure;
+use terminal::output::{Report, time};
+
+const MS_PER_DAY: i64 = 86_400_000;
+
+/// Create TLS certificates.
+#[derive(Debug, Args)]
+pub struct Certs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Dev(Dev),
+}
+
+/// Create development certificates for a CA, a server and clients.
+#[derive(Debug, Args)]
+#[command(after_help = "The CA's private key is discarded, so it cannot sign more certificates.
+Existing files are not overwritten.
+
+Examples:
+  vltava certs dev
+  vltava certs dev --directory certs --host kafka.test --client alice --client bob")]
+struct Dev {
+    /// Output directory.
+    #[arg(long, value_name = "DIRECTORY", default_value = "certs")]
+    directory: PathBuf,
+    /// A host name or IP address of the server, in addition to localhost; may be repeated.
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+    /// Create a certificate for this client; may be repeated.
+    #[arg(long, value_name = "NAME", default_value = "client")]
+    client: Vec<String>,
+    /// Validity of the certificates, in days.
+    #[arg(long, value_name = "NUMBER", default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..))]
+    days: u16,
+    /// Print the result as one JSON document.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Certs {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Certs { verb: Verb::Dev(dev) } = self;
+        Ok(dev.make()?.print(dev.json)?)
+    }
+}
+
+impl Dev {
+    fn make(&self) -> Result<Report, Failure> {
+        if let Some(name) = self.client.iter().find(|name| name.is_empty() || name.contains(['/', '\0'])) {
+            return Err(Failure::usage(format!(
+                "a client cannot be named `{name}`: the name must be a valid file name"
+            )));
+        }
+        let mut params = self.params("Vltava development authority", Vec::new())?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+        let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
+        hosts.extend(self.host.iter().cloned());
+        let mut files = vec![("ca.pem".to_owned(), authority.pem())];
+        files.push(("server.pem".to_owned(), self.issue("localhost", hosts, &authority)?));
+        for name in &self.client {
+            files.push((format!("client-{name}.pem"), self.issue(name, Vec::new(), &authority)?));
+        }
+        make_directory(&self.directory)?;
+        let directory = std::path::absolute(&self.directory)?;
+        if let Some((name, _)) = files.iter().find(|(name, _)| directory.join(name).exists()) {
+            let path = directory.join(name);
+            return Err(Failure::new(format!("{} already exists; choose another --directory", path.display())));
+        }
+        let mut report = Report::new();
+        for (name, content) in &files {
+            let path = directory.join(name);
+            write_new(&path, content)
+                .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+            report.line(format!("wrote {}", path.display()));
+        }
+        let paths: Vec<String> = files.iter().map(|(name, _)| directory.join(name).display().to_string()).collect();
+        report.lines("\nServer properties, for SSL or SASL_SSL listeners:");
+        report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[1]));
+        report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
+        report.lines("\nClient properties; the key store is needed only if the server requests client certificates:");
+        report.lines(format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={}", paths[0]));
+        report.lines(format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={}", paths[2]));
+        report.set("authority", paths[0].as_str());
+        report.set("server", paths[1].as_str());
+        let clients = self.client.iter().zip(&paths[2..]).map(|(name, path)| json!({ "name": name, "file": path }));
+        report.set("clients", clients.collect::<Vec<_>>());
+        Ok(report)
+    }
+
+    /// A certificate for a name, valid from yesterday: clocks differ.
+    fn params(&self, name: &str, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
+        let mut params = CertificateParams::new(hosts)?;
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CommonName, name);
+        let date = |days: i64| {
+            let day = time::in_utc(Clock::system().now_ms().saturating_add(days * MS_PER_DAY));
+            rcgen::date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
+        };
+        (params.not_before, params.not_after) = (date(-1), date(self.days.into()));
+        Ok(params)
+    }
+
+    /// Private key and chain in one text, as key stores in PEM have them.
+    fn issue(
+        &self,
+        name: &str,
+        hosts: Vec<String>,
+        authority: &CertifiedIssuer<'_, KeyPair>,
+    ) -> Result<String, Failure> {
+        let key = KeyPair::generate()?;
+        let certificate = self.params(name, hosts)?.signed_by(&key, authority)?;
+        Ok(format!("{}{}{}", key.serialize_pem(), certificate.pem(), authority.pem()))
+    }
+}
+
+/// Keys are for nobody else to read.
+fn make_directory(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+#[expect(clippy::disallowed_methods, reason = "runtime::Disk has no files that only their owner may read")]
+fn write_new(path: &Path, content: &str) -> io::Result<()> {
+    use std::os::unix::fs::OpenOptionsExt;
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content.as_bytes())
+}

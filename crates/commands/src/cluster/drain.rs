@@ -1,0 +1,179 @@
+//! `vltava cluster drain ID`: move all replicas off a node, and remove it from the voters.
+
+use clap::Args;
+use health::safe_to_stop::unknown_node;
+use health::voters::{Voters, majority};
+use metadata::features::KRAFT_VERSION;
+use planner::plan::Goal;
+use terminal::exit::Failure;
+use types::NodeId;
+use vltava_client::Admin;
+
+use super::findings::{Finding, Outcome, Severity, some_of};
+use super::moving::{self, MoveFlags, Run, Status};
+use super::progress::counted;
+use super::snapshot::{Liveness, Parts, STYLE, Snapshot, read_snapshot};
+
+/// The smallest quorum that tolerates a failure.
+const FAULT_TOLERANT_VOTERS: usize = 3;
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+
+/// Move all replicas off a node and remove it from the voters, so that it can be shut down for good.
+#[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 done, 3 the plan is impossible, 130 interrupted, 1 failure, 2 usage error.
+
+Examples:
+  vltava cluster drain 4 --dry-run
+  vltava cluster drain 4 --throttle 50M       repeat the command to resume after an interruption
+  vltava cluster drain 4 --cancel")]
+pub(super) struct Drain {
+    /// The id of the broker or controller. It may be down.
+    id: NodeId,
+    /// Move only the replicas, and leave the node in the controller quorum.
+    #[arg(long)]
+    keep_voter: bool,
+    #[command(flatten)]
+    flags: MoveFlags,
+}
+
+impl Drain {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        let id = self.id;
+        let snapshot = moving::read(admin).await?;
+        let voters = Voters::read(admin, STYLE).await?;
+        let removes_voter = voters.contains(id) && !self.keep_voter && !self.flags.cancel;
+        let mut run = Run::new(&self.flags, Goal::Drain(id), &snapshot)?;
+        run.findings.extend(unknown_node(&snapshot, &voters, id));
+        if removes_voter {
+            let level = admin.describe_features(None).await?.finalized.get(KRAFT_VERSION).copied();
+            run.findings.extend(needed_voter(&voters, id, level.is_some_and(|level| level > 0)));
+            run.findings.extend(rejoining_voter(&snapshot, id));
+        }
+        let status = run.execute(admin).await?;
+        if status == Status::Done {
+            ensure_empty(admin, id, &run).await?;
+            if removes_voter {
+                remove_voter(admin, id).await?;
+            }
+        }
+
+        let mut report = run.report(status);
+        let proceeds = matches!(status, Status::Done | Status::Planned) && !self.flags.cancel;
+        if proceeds && removes_voter {
+            let verb = if status == Status::Done { "removed" } else { "would remove" };
+            report.line(format!("{verb} node {id} from the voters"));
+        }
+        let steps = if proceeds { self.next_steps(&snapshot, &voters) } else { Vec::new() };
+        if status == Status::Done {
+            report.line(format!("node {id} is drained; to finish its removal:"));
+            steps.iter().zip(1..).for_each(|(step, number)| report.line(format!("  {number}. {step}")));
+        }
+        report.set("node", id);
+        report.set("removes_voter", proceeds && removes_voter);
+        report.set("next_steps", steps);
+        Ok(status.outcome(report))
+    }
+
+    fn next_steps(&self, snapshot: &Snapshot, voters: &Voters) -> Vec<String> {
+        let id = self.id;
+        let liveness = snapshot.brokers.get(&id).map(|broker| &broker.liveness);
+        let stop = match liveness {
+            _ if voters.contains(id) && self.keep_voter => {
+                "restart it with process.roles=controller and without broker listeners, because it is still a voter"
+            }
+            Some(Liveness::Alive) => "stop it soon, because new partitions are still placed on it",
+            _ => "stop it, and make sure that it does not start again",
+        };
+        let mut steps = vec![stop.to_owned()];
+        if liveness.is_some_and(|liveness| *liveness != Liveness::Unlisted) {
+            steps.push(format!("run `vltava cluster unregister {id}`"));
+        }
+        if voters.contains(id) && !self.keep_voter {
+            steps.push("remove its address from controller.quorum.bootstrap.servers on the other nodes".to_owned());
+        }
+        steps
+    }
+}
+
+/// An error if the quorum needs this voter, or a warning if it tolerates no failure without it.
+fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding> {
+    let (others, caught_up) = voters.others(id);
+    let needed = Finding::error("needed-voter", format!("node {id} is a voter that cannot be removed")).nodes([id]);
+    let add = "add a controller with `vltava quorum add`";
+    if !is_dynamic {
+        let remedy =
+            "pass --keep-voter to move only its replicas, or run `vltava features upgrade kraft.version=1` first";
+        Some(needed.cause("the quorum is static: controller.quorum.voters fixes its members").remedy(remedy))
+    } else if others == 0 {
+        Some(needed.cause("it is the only voter").remedy(format!("{add}, or pass --keep-voter")))
+    } else if caught_up < majority(others) {
+        let cause = format!("only {caught_up} of the {others} other voters are caught up, which is no majority");
+        Some(needed.cause(cause).remedy("start the other controllers and wait until they are caught up"))
+    } else if others < FAULT_TOLERANT_VOTERS {
+        let finding = Finding::warning("few-voters", format!("without node {id} the quorum tolerates no failure"));
+        Some(finding.cause(format!("it has only {} then", counted(others, "voter"))).remedy(add).nodes([id]))
+    } else {
+        None
+    }
+}
+
+/// An error if the node would make itself a voter again. Only a running broker shows its configuration.
+fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
+    let configs = &snapshot.brokers.get(&id)?.configs;
+    configs.iter().find(|it| it.name == AUTO_JOIN && it.value.as_deref() == Some("true"))?;
+    let finding = Finding::error("auto-join", format!("node {id} would join the voters again")).nodes([id]);
+    let remedy = format!("pass --keep-voter, then stop the node and run `vltava quorum remove {id}`");
+    Some(finding.cause(format!("it runs with {AUTO_JOIN}=true")).remedy(remedy))
+}
+
+/// The controller places new partitions on the node while it runs, also during the drain.
+async fn ensure_empty(admin: &Admin, id: NodeId, run: &Run<'_>) -> Result<(), Failure> {
+    let (moved, snapshot) = (run.targets(), read_snapshot(admin, Parts::default()).await?);
+    let added = snapshot.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key));
+    match added.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(format!(
+            "node {id} has received replicas during the drain: {}; repeat the command to move them",
+            some_of(&added)
+        ))),
+    }
+}
+
+/// The moves may have taken hours, so this checks the other voters again.
+async fn remove_voter(admin: &Admin, id: NodeId) -> Result<(), Failure> {
+    let context = format!("node {id} has no replicas, but it is still a voter");
+    let voters = Voters::read(admin, STYLE).await.map_err(|error| Failure::from(error).about(&context))?;
+    if let Some(finding) = needed_voter(&voters, id, true).filter(|it| it.severity == Severity::Error) {
+        return Err(Failure::new(format!("{context}: {}; {}, then repeat the command", finding.cause, finding.remedy)));
+    }
+    for voter in voters.members.iter().filter(|voter| voter.id == id) {
+        let removed = crate::quorum::voters::remove_voter(admin, id, voter.directory_id).await;
+        removed.map_err(|error| Failure::from(error).about(&context))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_voter_with_auto_join_is_not_removed() {
+        let mut snapshot = Snapshot::example(2, &[]);
+        snapshot.set_config(1, AUTO_JOIN, "true");
+        snapshot.set_config(2, AUTO_JOIN, "false");
+        assert_eq!([1, 2].map(|id| rejoining_voter(&snapshot, id).map(|it| it.check)), [Some("auto-join"), None]);
+    }
+
+    #[test]
+    fn a_voter_is_removed_only_if_the_others_form_a_majority() {
+        let check = |caught_up: &[bool], id, is_dynamic| {
+            needed_voter(&Voters::example(caught_up), id, is_dynamic).map(|finding| finding.check)
+        };
+        assert_eq!(check(&[true; 4], 1, true), None);
+        assert_eq!(check(&[true; 4], 1, false), Some("needed-voter"));
+        assert_eq!(check(&[true], 1, true), Some("needed-voter"));
+        assert_eq!(check(&[true, true, false], 2, true), Some("needed-voter"));
+        assert_eq!(check(&[true, true, false], 3, true), Some("few-voters"));
+    }
+}

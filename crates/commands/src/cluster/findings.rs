@@ -1,0 +1,137 @@
+//! How the findings of a check are printed, and the exit codes of the `cluster` subcommands.
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+pub(super) use health::finding::{Finding, Severity, named, named_are, some_of};
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use tokio::time::Instant;
+
+use super::progress::{self, counted};
+
+/// The command ran, and a check failed or the plan is impossible. Nothing was changed.
+const REJECTED: u8 = 3;
+/// SIGINT or SIGTERM ended the command while replicas were moving. Shells use this code for Ctrl-C.
+const INTERRUPTED: u8 = 130;
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A report and the exit code that goes with it.
+pub(super) struct Outcome {
+    report: Report,
+    code: Option<u8>,
+}
+
+impl Outcome {
+    pub(super) fn success(report: Report) -> Outcome {
+        Outcome { report, code: None }
+    }
+
+    pub(super) fn rejected(report: Report) -> Outcome {
+        Outcome { report, code: Some(REJECTED) }
+    }
+
+    pub(super) fn interrupted(report: Report) -> Outcome {
+        Outcome { report, code: Some(INTERRUPTED) }
+    }
+
+    pub(super) fn print(self, as_json: bool) -> io::Result<ExitCode> {
+        let printed = self.report.print(as_json)?;
+        Ok(self.code.map_or(printed, ExitCode::from))
+    }
+}
+
+fn severity_name(finding: &Finding) -> &'static str {
+    match finding.severity {
+        Severity::Error => "error",
+        Severity::Warning => "warning",
+    }
+}
+
+fn document(finding: &Finding) -> Value {
+    let partitions = finding.partitions.iter().map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
+    json!({
+        "severity": severity_name(finding), "check": finding.check, "problem": finding.problem, "cause": finding.cause,
+        "remedy": finding.remedy, "nodes": finding.nodes, "partitions": partitions.collect::<Vec<_>>(),
+    })
+}
+
+pub(super) fn has_error(findings: &[Finding]) -> bool {
+    findings.iter().any(|it| it.severity == Severity::Error)
+}
+
+/// Adds the findings to the text and to the document, errors first.
+pub(super) fn add(report: &mut Report, findings: &[Finding]) {
+    let mut sorted: Vec<&Finding> = findings.iter().collect();
+    sorted.sort_by_key(|it| it.severity);
+    for it in &sorted {
+        report.line(format!("{}: {}", severity_name(it), it.problem));
+        if !it.partitions.is_empty() {
+            report.line(format!(
+                "  affects  {}: {}",
+                counted(it.partitions.len(), "partition"),
+                some_of(&it.partitions)
+            ));
+        }
+        report.line(format!("  cause    {}", it.cause));
+        report.line(format!("  remedy   {}", it.remedy));
+    }
+    report.set("findings", sorted.iter().map(|it| document(it)).collect::<Vec<_>>());
+}
+
+/// The flags of the subcommands that only check.
+#[derive(Debug, Args)]
+pub(super) struct CheckFlags {
+    /// Repeat the check until it passes, for at most this long.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u32,
+    /// Fail on warnings too.
+    #[arg(long)]
+    strict: bool,
+    /// Has no effect, because this command never changes the cluster.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The last line of a check's output, and the boolean field that says the same in JSON.
+pub(super) struct Verdict {
+    pub(super) field: &'static str,
+    pub(super) passed: String,
+    pub(super) failed: String,
+}
+
+impl CheckFlags {
+    /// Runs a check, repeatedly with `--wait`, and reports its last result.
+    pub(super) async fn run(
+        &self,
+        verdict: Verdict,
+        check: impl AsyncFn() -> Result<Vec<Finding>, Failure>,
+    ) -> Result<Outcome, Failure> {
+        let began = Instant::now();
+        let findings = loop {
+            let result = check().await;
+            let reason = match &result {
+                Ok(findings) => self.blocker(findings).map(|it| it.problem.clone()),
+                Err(failure) => Some(failure.to_string()),
+            };
+            let (waited, limit) = (began.elapsed().as_secs(), u64::from(self.wait));
+            let Some(reason) = reason.filter(|_| waited < limit) else { break result? };
+            progress::show(waited, limit, &format!("waiting: {reason}"));
+            tokio::time::sleep(RETRY_INTERVAL.max(began.elapsed() / 20).min(20 * RETRY_INTERVAL)).await;
+        };
+        let has_passed = self.blocker(&findings).is_none();
+        let mut report = Report::new();
+        add(&mut report, &findings);
+        report.line(if has_passed { verdict.passed } else { verdict.failed });
+        report.set(verdict.field, has_passed);
+        report.set("dry_run", self.dry_run);
+        Ok(if has_passed { Outcome::success(report) } else { Outcome::rejected(report) })
+    }
+
+    fn blocker<'a>(&self, findings: &'a [Finding]) -> Option<&'a Finding> {
+        findings.iter().find(|it| self.strict || it.severity == Severity::Error)
+    }
+}

@@ -1,0 +1,67 @@
+//! `vltava cluster health`: what is wrong, why, and what to do.
+
+use clap::Args;
+use health::snapshot::Snapshot;
+use planner::placement::{Placement, planner_input};
+use planner::plan::{Goal, plan};
+use terminal::exit::Failure;
+use vltava_client::Admin;
+
+use super::findings::{CheckFlags, Finding, Outcome, Verdict};
+use super::snapshot::{STYLE, failure, require_brokers};
+
+/// The cluster is uneven if a rebalance would copy more than this percentage of its replicas.
+const UNEVEN_PERCENT: usize = 10;
+
+/// Report what is wrong with the cluster, why, and what to do.
+#[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 healthy, 3 not healthy, 1 the check could not run, 2 usage error.
+
+Examples:
+  vltava cluster health
+  vltava cluster health --wait 300       after a restart: waits until all replicas are in sync
+  vltava cluster health --strict --json")]
+pub(super) struct Health {
+    #[command(flatten)]
+    flags: CheckFlags,
+}
+
+impl Health {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        require_brokers(admin)?;
+        let (passed, failed) = ("the cluster is healthy".to_owned(), "the cluster is not healthy".to_owned());
+        self.flags.run(Verdict { field: "healthy", passed, failed }, async || examine(admin).await).await
+    }
+}
+
+async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+    let (mut findings, snapshot) = health::checks::examine(admin, STYLE).await.map_err(failure)?;
+    findings.extend(uneven(&snapshot));
+    Ok(findings)
+}
+
+fn uneven(snapshot: &Snapshot) -> Option<Finding> {
+    let (brokers, partitions) = planner_input(snapshot, &Placement::default());
+    let moves = plan(&brokers, &partitions, Goal::Rebalance).ok()?;
+    let copies: usize = moves.iter().map(|it| it.added().count()).sum();
+    let replicas: usize = partitions.iter().map(|it| it.replicas.len()).sum();
+    let finding = Finding::warning("uneven", "replicas are spread unevenly over the brokers")
+        .cause(format!("an even cluster would have {copies} of the {replicas} replicas on other brokers"))
+        .remedy("review `vltava cluster rebalance --dry-run`");
+    (copies * 100 > replicas * UNEVEN_PERCENT).then_some(finding)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::findings::Severity;
+
+    #[test]
+    fn a_broker_without_replicas_in_its_own_rack_makes_the_cluster_uneven() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2], &[2, 1], 2)]);
+        for (id, rack) in [(1, "a"), (2, "a"), (3, "b")] {
+            snapshot.brokers.get_mut(&id).unwrap().rack = Some(rack.to_owned());
+        }
+        assert_eq!(uneven(&snapshot).map(|it| (it.check, it.severity)), Some(("uneven", Severity::Warning)));
+    }
+}

@@ -1,0 +1,201 @@
+//! `vltava cluster check-migration`: what a running Apache Kafka cluster uses that Vltava does not support.
+
+mod settings;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use health::checks::no_redundancy;
+use metadata::MetadataVersion;
+use metadata::features::{Feature, METADATA_VERSION, SHARE_VERSION};
+use terminal::exit::Failure;
+use types::{ErrorCode, NodeId};
+use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs, GroupFilter, GroupKind, GroupListing};
+
+use super::findings::{CheckFlags, Finding, Outcome, Verdict, some_of};
+use super::snapshot::{Parts, REMOTE_STORAGE, Snapshot, read_snapshot};
+
+/// Check a running Apache Kafka cluster for what would not work on Vltava.
+#[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 ready, 3 not ready, 1 the check could not run, 2 usage error.
+
+Examples:
+  vltava cluster check-migration --bootstrap-server kafka-1:9092
+  vltava cluster check-migration --bootstrap-controller kafka-1:9093       checks separate controllers")]
+pub(super) struct CheckMigration {
+    #[command(flatten)]
+    flags: CheckFlags,
+}
+
+impl CheckMigration {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        let subject = if admin.is_for_controllers() { "the controllers are" } else { "the cluster is" };
+        let (passed, failed) = (format!("{subject} ready for Vltava"), format!("{subject} not ready for Vltava"));
+        self.flags.run(Verdict { field: "ready", passed, failed }, async || examine(admin).await).await
+    }
+}
+
+async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+    let levels = admin.describe_features(None).await?.finalized;
+    let mut findings: Vec<Finding> = levels.iter().filter_map(|(name, level)| feature(name, *level)).collect();
+    if !levels.contains_key(METADATA_VERSION) {
+        let finding = Finding::error("zookeeper", "the cluster has no metadata.version")
+            .cause("it uses ZooKeeper, and Vltava supports only KRaft")
+            .remedy("migrate it to KRaft with Apache Kafka 3.9 first");
+        return Ok(vec![finding]);
+    }
+    match admin.is_for_controllers() {
+        true => findings.extend(examine_controllers(admin).await?),
+        false => findings.extend(examine_brokers(admin, &levels).await?),
+    }
+    Ok(findings)
+}
+
+async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+    let mut nodes = Vec::new();
+    for id in admin.nodes().await?.into_iter().map(|node| node.id) {
+        for entries in
+            admin.describe_configs([ConfigResource::broker(id)], DescribeConfigs::default()).await.into_values()
+        {
+            nodes.push((id, entries.map_err(|error| Failure::from(error).about(format!("controller {id}")))?));
+        }
+    }
+    Ok(settings::findings(nodes.iter().map(|(id, entries)| (*id, entries.as_slice()))))
+}
+
+async fn examine_brokers(admin: &Admin, levels: &BTreeMap<String, i16>) -> Result<Vec<Finding>, Failure> {
+    let snapshot = read_snapshot(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
+    let listed = admin.list_groups(&GroupFilter::default()).await?;
+    if let Some((id, error)) = listed.failed.into_iter().next() {
+        return Err(Failure::from(error).about(format!("cannot list the groups of broker {id}")));
+    }
+    let voters: Vec<NodeId> = admin.describe_quorum().await?.voters.iter().map(|voter| voter.id).collect();
+    let subscriptions = match admin.list_config_resources([ConfigResourceKind::ClientMetrics]).await {
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Vec::new(),
+        listed => listed?,
+    };
+    let mut findings = settings::findings(snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())));
+    findings.extend(groups(&listed.found, levels));
+    findings.extend(tiered_topics(&snapshot));
+    findings.extend(client_metrics(&subscriptions));
+    findings.extend(unchecked_nodes(&snapshot, &voters));
+    findings.extend(no_redundancy(&snapshot));
+    Ok(findings)
+}
+
+/// A finalized level that Vltava does not support. The controller would reject the registration of its nodes.
+fn feature(name: &str, level: i16) -> Option<Finding> {
+    let finding = Finding::error("feature-level", format!("{name} is finalized at level {level}"));
+    if name == METADATA_VERSION {
+        let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+        let remedy = match level < oldest.level() {
+            true => "raise it with `kafka-features.sh upgrade`",
+            false => "use a newer Vltava, or copy the topics to a new cluster",
+        };
+        let finding = finding.cause(format!("Vltava supports {oldest} to {newest}")).remedy(remedy);
+        return MetadataVersion::from_level(level).is_none().then_some(finding);
+    }
+    let maximum = Feature::named(name).map_or(0, |feature| feature.maximum);
+    let remedy = format!("run `kafka-features.sh downgrade --feature {name}={maximum}`, or use a newer Vltava");
+    (level > maximum).then(|| finding.cause(format!("Vltava supports it up to level {maximum}")).remedy(remedy))
+}
+
+fn groups(listed: &[GroupListing], levels: &BTreeMap<String, i16>) -> Vec<Finding> {
+    const CHECK: &str = "share-groups";
+    let mut ids: Vec<&String> = listed.iter().filter(|it| it.kind == GroupKind::Share).map(|it| &it.group_id).collect();
+    ids.sort();
+    let finding = if !ids.is_empty() {
+        Finding::error(CHECK, format!("share groups exist: {}", some_of(&ids))).remedy(
+            "move the applications to consumer groups, then delete the groups with `kafka-share-groups.sh --delete`",
+        )
+    } else if levels.get(SHARE_VERSION).is_some_and(|level| *level > 0) {
+        Finding::warning(CHECK, format!("{SHARE_VERSION} is enabled, but no share group exists"))
+            .remedy(format!("create none, or prevent them with `kafka-features.sh disable --feature {SHARE_VERSION}`"))
+    } else {
+        return Vec::new();
+    };
+    vec![finding.cause("Vltava does not support share groups, so their clients would fail")]
+}
+
+fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
+    let is_tiered = |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|it| it == "true");
+    let topics: Vec<&String> = snapshot.topic_configs.iter().filter(|it| is_tiered(it.1)).map(|it| it.0).collect();
+    let finding = Finding::error("tiered-topics", format!("topics use tiered storage: {}", some_of(&topics)))
+        .cause("Vltava reads only local segments, so the records in remote storage would be unavailable")
+        .remedy(
+            "copy them to topics without tiered storage; or give up their remote records by setting \
+             remote.storage.enable=false and remote.log.delete.on.disable=true",
+        );
+    (!topics.is_empty()).then_some(finding)
+}
+
+fn client_metrics(subscriptions: &[ConfigResource]) -> Option<Finding> {
+    let names: Vec<&String> = subscriptions.iter().map(|it| &it.name).collect();
+    let finding = Finding::warning("client-metrics", format!("client metrics are subscribed: {}", some_of(&names)))
+        .cause("Vltava does not collect metrics from clients (KIP-714); the clients keep working")
+        .remedy("export these metrics from the applications");
+    (!names.is_empty()).then_some(finding)
+}
+
+/// The nodes whose settings could not be read.
+fn unchecked_nodes(snapshot: &Snapshot, voters: &[NodeId]) -> Vec<Finding> {
+    let down = snapshot.brokers.keys().filter(|id| !snapshot.is_alive(**id)).map(|&id| {
+        Finding::error("broker-down", format!("broker {id} is down or unreachable"))
+            .cause("its settings cannot be checked, and a migration needs all brokers in sync")
+            .remedy(format!("start it, or remove it with `vltava cluster drain {id}` and `unregister {id}`"))
+            .nodes([id])
+    });
+    let separate: Vec<NodeId> = voters.iter().copied().filter(|id| !snapshot.brokers.contains_key(id)).collect();
+    let controllers = Finding::warning(
+        "unchecked-controllers",
+        format!("the check did not cover {}", super::findings::named("controller", &separate)),
+    )
+    .cause("brokers do not report the settings of separate controllers, where topic policies run")
+    .remedy("repeat this command with --bootstrap-controller");
+    down.chain((!separate.is_empty()).then(|| controllers.nodes(separate))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::findings::Severity;
+
+    #[test]
+    fn levels_outside_the_supported_ranges_are_errors() {
+        let newest = MetadataVersion::LATEST.level();
+        for (name, level) in [(METADATA_VERSION, 6), (METADATA_VERSION, newest + 1), ("group.version", 2), ("new", 1)] {
+            assert_eq!(feature(name, level).map(|it| it.severity), Some(Severity::Error), "{name}={level}");
+        }
+        for (name, level) in [(METADATA_VERSION, 7), (METADATA_VERSION, newest), ("kraft.version", 1), ("new", 0)] {
+            assert_eq!(feature(name, level), None);
+        }
+    }
+
+    #[test]
+    fn an_existing_group_is_an_error_and_an_unused_feature_a_warning() {
+        let group = |id: &str, kind| GroupListing {
+            group_id: id.to_owned(),
+            protocol_type: String::new(),
+            state: "Empty".to_owned(),
+            kind,
+        };
+        let found = |listed: &[GroupListing]| -> Vec<_> {
+            let findings = groups(listed, &[(SHARE_VERSION.to_owned(), 1)].into());
+            findings.into_iter().map(|it| (it.severity, it.problem)).collect()
+        };
+        let listed =
+            [group("queue", GroupKind::Share), group("readers", GroupKind::Consumer), group("app", GroupKind::Streams)];
+        assert_eq!(found(&listed), [(Severity::Error, "share groups exist: queue".to_owned())]);
+        let unused = "share.version is enabled, but no share group exists";
+        assert_eq!(found(&listed[1..]), [(Severity::Warning, unused.to_owned())]);
+    }
+
+    #[test]
+    fn only_topics_with_remote_storage_are_named() {
+        let mut snapshot = Snapshot::default();
+        for (topic, value) in [("local", "false"), ("tiered", "true")] {
+            snapshot.topic_configs.insert(topic.to_owned(), [(REMOTE_STORAGE.to_owned(), value.to_owned())].into());
+        }
+        assert_eq!(tiered_topics(&snapshot).unwrap().problem, "topics use tiered storage: tiered");
+    }
+}

@@ -1,0 +1,160 @@
+//! `vltava cluster`: the nodes of a cluster, its health, and moving replicas between brokers.
+//!
+//! All subcommands use only the admin client, so they also work against Apache Kafka.
+//!
+//! | Topic | File |
+//! |---|---|
+//! | Reading the state of the cluster | `snapshot.rs`, and the crate `health` |
+//! | Findings, their output and the exit codes | `findings.rs` |
+//! | The checks | `health.rs`, `safe_to_stop.rs`, `migration/` |
+//! | Choosing the moves, without I/O | the crate `planner` |
+//! | Running, resuming and cancelling moves | `moving.rs`, `mover.rs`, `throttle.rs` |
+
+mod drain;
+mod findings;
+mod health;
+mod migration;
+mod mover;
+mod moving;
+mod progress;
+mod rebalance;
+mod safe_to_stop;
+mod snapshot;
+mod throttle;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted, dash};
+use vltava_client::{Admin, AdminError};
+
+use self::findings::Outcome;
+
+/// Describe, check and rebalance the cluster, and remove nodes.
+#[derive(Debug, Args)]
+pub struct Cluster {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Describe(Describe),
+    Health(health::Health),
+    SafeToStop(safe_to_stop::SafeToStop),
+    Rebalance(rebalance::Rebalance),
+    Drain(drain::Drain),
+    Unregister(Unregister),
+    CheckMigration(migration::CheckMigration),
+}
+
+/// Show the cluster's id and its nodes.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava cluster describe
+  vltava cluster describe --bootstrap-controller localhost:9093       lists the controllers")]
+struct Describe {
+    /// Include fenced brokers (registered, but not active).
+    #[arg(long)]
+    fenced: bool,
+}
+
+/// Unregister a broker that has been removed permanently.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava cluster unregister 3")]
+struct Unregister {
+    /// The broker's id.
+    id: i32,
+}
+
+impl Cluster {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Cluster { connect, verb } = self;
+        let outcome = block_on(async { verb.run(&connect.admin()?).await });
+        terminal::end_progress();
+        Ok(outcome?.print(connect.json)?)
+    }
+}
+
+impl Verb {
+    async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        match self {
+            Verb::Describe(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::Health(verb) => verb.run(admin).await,
+            Verb::SafeToStop(verb) => verb.run(admin).await,
+            Verb::Rebalance(verb) => verb.run(admin).await,
+            Verb::Drain(verb) => verb.run(admin).await,
+            Verb::Unregister(verb) => verb.run(admin).await.map(Outcome::success),
+            Verb::CheckMigration(verb) => verb.run(admin).await,
+        }
+    }
+}
+
+impl Describe {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let cluster = admin.describe_cluster(self.fenced).await?;
+        let mut report = Report::new();
+        report.line(format!("cluster {}", cluster.cluster_id));
+        let mut table = Table::new(&["NODE", "ADDRESS", "RACK", "STATE"]);
+        let mut nodes = Vec::new();
+        // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
+        let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
+        for it in cluster.nodes {
+            let role = match (it.is_fenced, controller == Some(it.node.id)) {
+                (true, _) => "fenced",
+                (_, true) => "controller",
+                _ => "alive",
+            };
+            table.row([it.node.id.to_string(), it.node.address(), dash(it.node.rack.as_ref()), role.to_owned()]);
+            nodes.push(json!({
+                "id": it.node.id, "host": it.node.host, "port": it.node.port, "rack": it.node.rack,
+                "fenced": it.is_fenced,
+            }));
+        }
+        report.table(&table, "no nodes");
+        report.set("cluster_id", cluster.cluster_id);
+        report.set("controller", cluster.controller);
+        report.set("nodes", Value::Array(nodes));
+        Ok(report)
+    }
+}
+
+impl Unregister {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut report = Report::new();
+        let outcome: Result<(), AdminError> = admin.unregister_broker(self.id).await;
+        match outcome {
+            Ok(()) => {
+                report.line(format!("broker {}: unregistered", self.id));
+                self.warn_if_in_use(admin).await;
+            }
+            Err(error) => report.fail("broker", self.id, &error),
+        }
+        report.set("broker", self.id);
+        Ok(report)
+    }
+
+    /// The broker is unregistered already, so a request that fails only suppresses its warning.
+    async fn warn_if_in_use(&self, admin: &Admin) {
+        let id = self.id;
+        let topics =
+            if admin.is_for_controllers() { Vec::new() } else { admin.list_topics().await.unwrap_or_default() };
+        let described = admin.describe_topics(topics.into_iter().map(|topic| topic.name)).await;
+        let partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
+        let count = partitions.filter(|it| it.replicas.contains(&id)).count();
+        if count > 0 {
+            let replicas = counted(count, "replica");
+            terminal::warn(&format!("broker {id} still has {replicas}: run `vltava cluster drain {id}`"));
+        }
+        if admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.iter().any(|it| it.id == id)) {
+            terminal::warn(&format!("node {id} is still a voter: if it is gone, run `vltava quorum remove {id}`"));
+        }
+    }
+}

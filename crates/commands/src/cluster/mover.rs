@@ -1,0 +1,197 @@
+//! Runs the moves of a plan, a limited number at a time, and waits for their end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use planner::plan::Move;
+use terminal::exit::Failure;
+use terminal::output::{explain, size};
+use tokio::time::{Instant, sleep};
+use types::{ErrorCode, NodeId, TopicPartition};
+use vltava_client::{Admin, AdminError, ElectionType};
+
+use super::findings::some_of;
+use super::progress::{self, counted};
+use super::snapshot::{is_deleted, size_in};
+use super::throttle::Throttle;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// DescribeLogDirs lists all replicas of a broker, so the copied bytes are measured less often.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
+/// After this time without progress, the operator gets a warning.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the brokers may take to show the new assignment.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limit on the partitions of one request that only reorders replicas or elects leaders.
+const PARTITIONS_PER_REQUEST: usize = 1_000;
+/// In the progress bar, each move counts as this many bytes more than it copies.
+const MOVE_WEIGHT: u64 = 1 << 20;
+
+/// The state of a run.
+pub(super) struct Mover<'a> {
+    admin: &'a Admin,
+    pending: Vec<&'a Move>,
+    running: BTreeMap<&'a TopicPartition, &'a Move>,
+    /// The number of all moves and of the bytes that they copy.
+    total: (usize, u64),
+    /// The bytes that each running move had copied at the last measurement.
+    copied: BTreeMap<&'a TopicPartition, u64>,
+    /// The target brokers that did not respond at the last measurement.
+    down: BTreeSet<NodeId>,
+}
+
+impl<'a> Mover<'a> {
+    /// `resumed` are the reassignments that are in progress already.
+    pub(super) fn new(admin: &'a Admin, resumed: &'a [Move], moves: &'a [Move]) -> Mover<'a> {
+        let total = (resumed.len() + moves.len(), resumed.iter().chain(moves).map(Move::copied_bytes).sum());
+        let running = resumed.iter().map(|it| (&it.key, it)).collect();
+        Mover { admin, pending: moves.iter().collect(), running, total, copied: BTreeMap::new(), down: BTreeSet::new() }
+    }
+
+    /// Returns when no reassignment of the run is in progress any more.
+    pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Failure> {
+        let resumed: Vec<&Move> = self.running.values().copied().collect();
+        throttle.apply(self.admin, &resumed, &resumed).await?;
+        let (mut measured, mut advanced, mut furthest) = (Instant::now(), Instant::now(), 0);
+        while !self.pending.is_empty() || !self.running.is_empty() {
+            self.start_next(throttle, max_moves).await?;
+            sleep(POLL_INTERVAL).await;
+            let listed = self.admin.list_partition_reassignments(None).await?;
+            self.running.retain(|key, _| listed.contains_key(*key));
+            if measured.elapsed() > MEASURE_INTERVAL {
+                self.measure().await;
+                measured = Instant::now();
+            }
+            let done = self.show_progress();
+            if done > furthest {
+                (furthest, advanced) = (done, Instant::now());
+            } else if advanced.elapsed() > STALL_TIMEOUT {
+                self.warn_of_stall();
+                advanced = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts as many moves as the limits allow. A move waits for a running reassignment of the same partition.
+    async fn start_next(&mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Failure> {
+        let (mut copies, mut reorders) = (max_moves.saturating_sub(self.running.len()), PARTITIONS_PER_REQUEST);
+        let mut starting: Vec<&'a Move> = Vec::new();
+        self.pending.retain(|&it| {
+            let slots = if it.added().next().is_some() { &mut copies } else { &mut reorders };
+            let waits = *slots == 0 || self.running.contains_key(&it.key);
+            if !waits {
+                *slots -= 1;
+                starting.push(it);
+            }
+            waits
+        });
+        self.running.extend(starting.iter().map(|&it| (&it.key, it)));
+        let running: Vec<&Move> = self.running.values().copied().collect();
+        throttle.apply(self.admin, &starting, &running).await?;
+        let targets = starting.iter().map(|it| (it.key.clone(), it.to.clone()));
+        for (key, outcome) in self.admin.move_partitions(targets).await {
+            if let Some(error) = outcome.err().filter(|error| !is_deleted(error)) {
+                return Err(Failure::from(error).about(format!("cannot move {key}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Measures the copied bytes for the progress bar, and warns of each target broker that stops responding.
+    async fn measure(&mut self) {
+        let receivers: BTreeSet<NodeId> = self.running.values().flat_map(|it| it.added()).collect();
+        let directories = self.admin.within(MEASURE_INTERVAL).describe_log_dirs(receivers).await;
+        let mut down = BTreeSet::new();
+        for (&id, outcome) in &directories {
+            if matches!(outcome, Ok(_) | Err(AdminError::Refused { .. })) {
+                continue;
+            }
+            down.insert(id);
+            if !self.down.contains(&id) {
+                terminal::end_progress();
+                terminal::warn(&format!(
+                    "broker {id} does not respond, and the moves to it wait: start it, or press Ctrl-C and repeat the \
+                     command with --cancel"
+                ));
+            }
+        }
+        self.down = down;
+        let copied = |it: &Move| -> u64 {
+            it.added().filter_map(|id| Some(size_in(directories.get(&id)?.as_ref().ok()?, &it.key))).sum()
+        };
+        self.copied = self.running.iter().map(|(&key, &it)| (key, copied(it))).collect();
+    }
+
+    /// Returns a number that grows with every copied byte and every finished move.
+    fn show_progress(&self) -> u64 {
+        let (moves, bytes) = self.total;
+        let unfinished = || self.pending.iter().chain(self.running.values());
+        let finished = moves - unfinished().count();
+        let partial: u64 = self.running.keys().filter_map(|key| self.copied.get(key)).sum();
+        let copied = bytes - unfinished().map(|it| it.copied_bytes()).sum::<u64>() + partial;
+        let done = copied + finished as u64 * MOVE_WEIGHT;
+        let text = format!(
+            "{finished} of {}, {} of {}",
+            counted(moves, "partition"),
+            size::format(copied.min(bytes)),
+            size::format(bytes)
+        );
+        progress::show(done, bytes + moves as u64 * MOVE_WEIGHT, &text);
+        done
+    }
+
+    fn warn_of_stall(&self) {
+        let keys: Vec<&TopicPartition> = self.running.keys().copied().collect();
+        terminal::end_progress();
+        terminal::warn(&format!(
+            "no progress for {} s on {}: check `vltava cluster health`, and that the throttle exceeds the write rate",
+            STALL_TIMEOUT.as_secs(),
+            some_of(&keys)
+        ));
+    }
+}
+
+/// Waits until the metadata shows these replicas. A reassignment also leaves the controller's list when it is cancelled.
+pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, Vec<NodeId>>) -> Result<(), Failure> {
+    let began = Instant::now();
+    while !targets.is_empty() {
+        let topics: BTreeSet<String> = targets.keys().map(|key| key.topic.to_string()).collect();
+        for (name, described) in admin.describe_topics(topics).await {
+            match described {
+                Ok(topic) => topic.partitions.iter().for_each(|it| {
+                    let key = TopicPartition::new(name.as_str(), it.partition);
+                    if targets.get(&key) == Some(&it.replicas) {
+                        targets.remove(&key);
+                    }
+                }),
+                Err(error) if is_deleted(&error) => targets.retain(|key, _| *key.topic != *name),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if !targets.is_empty() {
+            if began.elapsed() > METADATA_TIMEOUT {
+                let keys: Vec<TopicPartition> = targets.into_keys().collect();
+                return Err(Failure::new(format!("another client has cancelled or changed moves: {}", some_of(&keys))));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Elects the preferred leaders. One that is not in sync is no failure: the controller elects it later.
+pub(super) async fn elect(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), Failure> {
+    let mut failed = Vec::new();
+    for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
+        for (key, outcome) in admin.elect_leaders(ElectionType::Preferred, Some(chunk)).await? {
+            let matters = outcome.err().filter(|it| it.code() != Some(ErrorCode::ElectionNotNeeded) && !is_deleted(it));
+            failed.extend(matters.map(|error| format!("{key} ({})", explain(&error))));
+        }
+    }
+    if !failed.is_empty() {
+        terminal::end_progress();
+        terminal::warn(&format!("preferred leaders were not elected: {}", some_of(&failed)));
+    }
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Kafka's replication throttles (KIP-73) for the duration of a rebalance or a drain.
+//!
+//! A throttle is a rate on each broker and a list of replicas on each topic. The lists are set first and removed last, so
+//! they mark an unfinished run, and a later run can take its throttle over. A list of `*` belongs to the operator and stays.
+//! A broker changes only its own rate, so the lists also stay while a broker that may have the rate is down.
+
+use std::collections::BTreeSet;
+
+use planner::plan::Move;
+use terminal::exit::Failure;
+use terminal::output::size;
+use types::NodeId;
+use vltava_client::{
+    Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution, RequestError,
+};
+
+use super::findings::{Finding, named, named_are};
+use super::snapshot::{
+    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics,
+};
+
+const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const MIN_RATE: u64 = 1024;
+
+/// Parses bytes per second, such as `50M`.
+pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
+    size::parse(text)
+        .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
+        .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
+}
+
+/// A rate that is set for this broker alone.
+fn own_rate(configs: &[ConfigEntry]) -> Option<&ConfigEntry> {
+    configs.iter().find(|it| RATES.contains(&it.name.as_str()) && it.source == ConfigSource::DynamicBroker)
+}
+
+pub(super) struct Throttle<'a> {
+    snapshot: &'a Snapshot,
+    rate: Option<u64>,
+    /// The topics whose lists must be removed at the end.
+    topics: BTreeSet<String>,
+    has_set_rates: bool,
+    /// The brokers that may have a rate from this run or from an unfinished one.
+    brokers: BTreeSet<NodeId>,
+}
+
+impl<'a> Throttle<'a> {
+    /// Without `rate`, the rate of an unfinished run stays in force.
+    pub(super) fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
+        let topics = throttled_topics(snapshot);
+        let found = snapshot.brokers.values().find_map(|it| own_rate(&it.configs)?.value.as_ref()?.parse::<u64>().ok());
+        let registered = snapshot.brokers.iter().filter(|(_, broker)| broker.liveness != Liveness::Unlisted);
+        let brokers = registered.map(|(id, _)| *id).filter(|_| !topics.is_empty()).collect();
+        Throttle {
+            snapshot,
+            rate: rate.or(found.filter(|_| !topics.is_empty())),
+            topics,
+            has_set_rates: false,
+            brokers,
+        }
+    }
+
+    pub(super) fn rate(&self) -> Option<u64> {
+        self.rate
+    }
+
+    /// Whether the cluster has a throttle that [`Throttle::remove`] would remove.
+    pub(super) fn is_set(&self) -> bool {
+        self.has_set_rates || !self.topics.is_empty()
+    }
+
+    /// Rates without lists are the operator's. Overwriting them would lose them, because a run stores no state.
+    pub(super) fn conflict(&self) -> Option<Finding> {
+        let brokers = self.snapshot.brokers.iter().filter(|(_, broker)| own_rate(&broker.configs).is_some());
+        let ids: Vec<NodeId> = brokers.map(|(id, _)| *id).collect();
+        if self.rate.is_none() || !self.topics.is_empty() || ids.is_empty() {
+            return None;
+        }
+        let id = if let [id] = ids[..] { id.to_string() } else { "ID".to_owned() };
+        let command = format!("vltava configs alter --broker {id} --delete {} --delete {}", RATES[0], RATES[1]);
+        let finding = Finding::error("own-throttle", format!("a throttle is already set on {}", named("broker", &ids)))
+            .cause(format!("--throttle would overwrite and then remove {} and {}", RATES[0], RATES[1]))
+            .remedy(format!("delete these keys with `{command}`, or set them with --broker-defaults instead"));
+        Some(finding.nodes(ids))
+    }
+
+    /// Throttles the `starting` moves. The lists name only `running` moves, which include them, because the size of a
+    /// configuration value is limited.
+    pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Failure> {
+        let copies = |it: &&&Move| it.added().next().is_some();
+        let topics: BTreeSet<&str> = starting.iter().filter(copies).map(|it| &*it.key.topic).collect();
+        let Some(rate) = self.rate.filter(|_| !topics.is_empty()) else { return Ok(()) };
+        let mut changes = Vec::new();
+        for topic in topics {
+            let moves: Vec<&Move> =
+                running.iter().filter(copies).filter(|it| *it.key.topic == *topic).copied().collect();
+            let lists = self.changeable_lists(topic).into_iter().map(|key| ConfigChange::set(key, list(key, &moves)));
+            changes.push((ConfigResource::topic(topic), lists.collect()));
+            self.topics.insert(topic.to_owned());
+        }
+        alter(admin, changes).await?;
+        if !std::mem::replace(&mut self.has_set_rates, true) {
+            let ids: Vec<NodeId> = admin.nodes().await?.iter().map(|node| node.id).collect();
+            self.brokers.extend(&ids);
+            let rates = RATES.map(|key| ConfigChange::set(key, rate.to_string()));
+            alter(admin, ids.into_iter().map(|id| (ConfigResource::broker(id), rates.to_vec())).collect()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove(&self, admin: &Admin) -> Result<(), Failure> {
+        if !self.is_set() {
+            return Ok(());
+        }
+        let missed: Vec<NodeId> = self.brokers.difference(&delete_rates(admin).await?).copied().collect();
+        if !missed.is_empty() {
+            terminal::end_progress();
+            terminal::warn(&format!(
+                "{} down and may keep the throttle: after the restart, run `vltava cluster rebalance --cancel`",
+                named_are("broker", &missed)
+            ));
+            return Ok(());
+        }
+        let changes = self.topics.iter().map(|topic| {
+            (ConfigResource::topic(topic), self.changeable_lists(topic).into_iter().map(ConfigChange::delete).collect())
+        });
+        alter(admin, changes.collect()).await
+    }
+
+    fn changeable_lists(&self, topic: &str) -> Vec<&'static str> {
+        let value = |key: &str| self.snapshot.topic_configs.get(topic)?.get(key);
+        THROTTLE_LISTS.into_iter().filter(|key| value(key).is_none_or(|list| list != ALL_REPLICAS)).collect()
+    }
+}
+
+/// Any present replica may be the leader that sends. Only the new replicas are throttled as followers.
+fn list(key: &str, moves: &[&Move]) -> String {
+    let entries = moves.iter().flat_map(|it| {
+        let brokers: Vec<NodeId> = if key == THROTTLED_LEADERS { it.from.clone() } else { it.added().collect() };
+        brokers.into_iter().map(move |broker| format!("{}:{broker}", it.key.partition))
+    });
+    entries.collect::<Vec<_>>().join(",")
+}
+
+/// Deletes the rates of all brokers that respond, and returns these brokers.
+async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
+    let brokers = admin.nodes().await?.into_iter();
+    let changes = brokers.map(|node| (ConfigResource::broker(node.id), RATES.map(ConfigChange::delete).to_vec()));
+    let mut cleared = BTreeSet::new();
+    for (broker, outcome) in admin.alter_configs(changes, Execution::Apply).await {
+        match outcome {
+            Ok(()) => cleared.extend(broker.name.parse::<NodeId>().ok()),
+            Err(error @ AdminError::Refused { .. }) => {
+                return Err(Failure::from(error).about(format!("cannot change the throttle of broker {}", broker.name)));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(cleared)
+}
+
+async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Failure> {
+    changes.retain(|(_, changes)| !changes.is_empty());
+    // A dead broker is listed until it is fenced.
+    let is_down = |error: &AdminError| matches!(error, AdminError::Request(RequestError::UnknownNode(_)));
+    for (resource, outcome) in admin.alter_configs(changes, Execution::Apply).await {
+        if let Some(error) = outcome.err().filter(|error| !is_deleted(error) && !is_down(error)) {
+            let kind = format!("{:?}", resource.kind).to_lowercase();
+            return Err(Failure::from(error).about(format!("cannot change the throttle of {kind} {}", resource.name)));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_have_units_and_bounds() {
+        assert_eq!(["1024", "2k", "50M", "1GiB"].map(parse_rate), [Ok(1024), Ok(2048), Ok(50 << 20), Ok(1 << 30)]);
+        for wrong in ["", "0", "1023", "-5", "M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
+        }
+    }
+}

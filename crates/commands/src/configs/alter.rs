@@ -1,0 +1,106 @@
+//! `vltava configs alter --topic NAME --set KEY=VALUE …`.
+
+use clap::Args;
+use config::Scope;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::parse;
+use vltava_client::{Admin, ConfigChange, ConfigResource, ConfigResourceKind, Execution};
+
+use super::{Owner, kind_name, title};
+
+/// Alter the configuration. Other keys keep their values.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava configs alter --topic orders --set retention.ms=86400000 --delete segment.bytes
+  vltava configs alter --topic orders --append cleanup.policy=compact
+  vltava configs alter --broker-defaults --set log.retention.ms=86400000
+  vltava configs alter --broker 1 --set background.threads=20 --validate-only")]
+pub(crate) struct Alter {
+    #[command(flatten)]
+    owner: Owner,
+    #[command(flatten)]
+    changes: Changes,
+    /// Validate the request without applying it.
+    #[arg(long)]
+    validate_only: bool,
+}
+
+/// The changes to apply.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+struct Changes {
+    /// Set a key. This flag and the following ones may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
+    set: Vec<(String, String)>,
+    /// Reset a key to its default.
+    #[arg(long, value_name = "KEY")]
+    delete: Vec<String>,
+    /// Append values to a list.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    append: Vec<(String, String)>,
+    /// Remove values from a list.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    subtract: Vec<(String, String)>,
+}
+
+impl Changes {
+    fn all(&self) -> Vec<ConfigChange> {
+        let mut all: Vec<ConfigChange> = self.set.iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
+        all.extend(self.delete.iter().map(ConfigChange::delete));
+        all.extend(self.append.iter().map(|(key, value)| ConfigChange::append(key, value)));
+        all.extend(self.subtract.iter().map(|(key, value)| ConfigChange::subtract(key, value)));
+        all
+    }
+}
+
+impl Alter {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let changes = self.changes.all();
+        let mut names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
+        names.sort_unstable();
+        if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(Failure::usage(format!("{} is changed twice: give each key only once", twice[0])));
+        }
+        let resources = self.owner.resources();
+        warn_of_unknown(&resources, &names);
+        let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
+        let all = resources.into_iter().map(|resource| (resource, changes.clone()));
+        let (mut report, mut altered) = (Report::new(), Vec::new());
+        for (resource, outcome) in admin.alter_configs(all, execution).await {
+            match outcome {
+                Ok(()) => {
+                    let said = if self.validate_only { "would be changed" } else { "changed" };
+                    report.line(format!("{}: {said}", title(&resource)));
+                    let altered_now = !self.validate_only;
+                    altered.push(json!({
+                        "kind": kind_name(resource.kind), "name": resource.name, "altered": altered_now,
+                    }));
+                }
+                Err(error) => report.fail("settings of", title(&resource), &error),
+            }
+        }
+        report.set("resources", Value::Array(altered));
+        Ok(report)
+    }
+}
+
+/// Keys that are probably misspelt. The server decides: it may be newer.
+pub(super) fn warn_of_unknown(resources: &[ConfigResource], keys: &[&str]) {
+    let scope = |kind| match kind {
+        ConfigResourceKind::Topic => Some(Scope::Topic),
+        ConfigResourceKind::Broker => Some(Scope::Broker),
+        ConfigResourceKind::Group => Some(Scope::Group),
+        ConfigResourceKind::BrokerLogger | ConfigResourceKind::ClientMetrics => None,
+    };
+    for resource in resources {
+        let Some(scope) = scope(resource.kind) else { continue };
+        for key in keys.iter().filter(|key| config::find(scope, key).is_none()) {
+            if let Some(nearest) = config::nearest(scope, key) {
+                let title = title(resource);
+                terminal::warn(&format!("{title} has no configuration key {key}: did you mean {nearest}?"));
+            }
+        }
+    }
+}

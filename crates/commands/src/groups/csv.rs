@@ -1,0 +1,232 @@
+//! Offsets of groups in CSV, as Kafka's tool writes and reads them: `[GROUP,]TOPIC,PARTITION,OFFSET`.
+//!
+//! The reader also accepts what spreadsheets save: a header, semicolons or tabs, empty rows and empty last columns.
+
+use config::text::{decode, excerpt};
+use types::{TopicPartition, validate_topic_name};
+
+/// A spreadsheet evaluates a cell that starts with one of these characters.
+const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
+/// The columns, in the order of a file without a header.
+const COLUMNS: [&str; 4] = ["group", "topic", "partition", "offset"];
+
+/// A row of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    /// The line on which it starts, from 1.
+    pub(crate) line: usize,
+    pub(crate) group: Option<String>,
+    pub(crate) partition: TopicPartition,
+    pub(crate) offset: i64,
+}
+
+/// The rows of a file.
+pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
+    let text = decode(bytes).map_err(|error| error.to_string())?;
+    let mut reader = Reader::new(&text);
+    let (mut rows, mut header) = (Vec::new(), None);
+    while !reader.rest.is_empty() {
+        let (line, start) = (reader.line, reader.rest);
+        let wrong = |reason: &str| {
+            format!("line {line}: '{}': {reason}", excerpt(start.split(['\n', '\r']).next().unwrap_or_default()))
+        };
+        let mut fields = reader.record().map_err(wrong)?;
+        while fields.pop_if(|field| field.is_empty()).is_some() {}
+        if fields.is_empty() {
+            continue;
+        }
+        match (rows.is_empty() && header.is_none()).then(|| columns_of(&fields)).flatten() {
+            Some(columns) => header = Some(columns),
+            None => rows.push(row(line, &fields, header.as_deref()).map_err(wrong)?),
+        }
+    }
+    Ok(rows)
+}
+
+/// If the fields are a header, the index in [`COLUMNS`] of each.
+fn columns_of(fields: &[String]) -> Option<Vec<usize>> {
+    let column = |field: &String| {
+        let name = field.to_ascii_lowercase().replace(['-', '_'], " ");
+        COLUMNS.iter().position(|known| *known == name.trim_start_matches("new ").trim_end_matches(" id"))
+    };
+    let columns: Vec<usize> = fields.iter().map(column).collect::<Option<_>>()?;
+    let count = |column: usize| columns.iter().filter(|it| **it == column).count();
+    (count(0) <= 1 && (1..COLUMNS.len()).all(|column| count(column) == 1)).then_some(columns)
+}
+
+fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, &'static str> {
+    let columns: &[usize] = match (header, fields.len()) {
+        (Some(columns), count) if columns.len() == count => columns,
+        (Some(_), _) => return Err("the row does not have the columns of the header"),
+        (None, 3) => &[1, 2, 3],
+        (None, 4) => &[0, 1, 2, 3],
+        (None, _) => return Err("expected TOPIC,PARTITION,OFFSET or GROUP,TOPIC,PARTITION,OFFSET"),
+    };
+    let field = |column: usize| columns.iter().position(|it| *it == column).map(|index| fields[index].as_str());
+    if fields.iter().filter(|field| COLUMNS.iter().any(|name| name.eq_ignore_ascii_case(field))).count() >= 3 {
+        return Err("a header must be the first row, with only the columns GROUP, TOPIC, PARTITION and OFFSET");
+    }
+    let partition = field(2).and_then(number).ok_or("the partition must be a whole number")?;
+    let offset =
+        field(3).and_then(number).ok_or("the offset must be a whole number, without separators or an exponent")?;
+    let group = field(0).map(|group| group.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(group));
+    let topic = field(1).filter(|topic| validate_topic_name(topic).is_ok());
+    let topic = topic.ok_or("the topic must be a name of ASCII letters, digits, '.', '_' and '-'")?;
+    let partition = TopicPartition::new(topic, partition);
+    Ok(Row { line, group: group.map(str::to_owned), partition, offset })
+}
+
+/// Data tools write whole numbers as `5.0`. `5.000` is rejected, because it may mean five thousand.
+fn number<T: std::str::FromStr>(field: &str) -> Option<T> {
+    field.trim().strip_suffix(".0").unwrap_or(field.trim()).parse().ok()
+}
+
+/// Splits a text into records of fields.
+struct Reader<'a> {
+    rest: &'a str,
+    delimiter: char,
+    line: usize,
+}
+
+impl<'a> Reader<'a> {
+    /// The delimiter is the one that a line `sep=` names, or else the one that the first row uses.
+    fn new(text: &'a str) -> Reader<'a> {
+        let first = text.split(['\n', '\r']).find(|line| !line.trim().is_empty()).unwrap_or_default();
+        if let Some(delimiter) = text.strip_prefix("sep=").and_then(|rest| rest.chars().next())
+            && first.len() == "sep=,".len()
+        {
+            return Reader { rest: &text[first.len()..], delimiter, line: 1 };
+        }
+        let splits = |delimiter: &char| first.split('"').step_by(2).flat_map(|it| it.matches(*delimiter)).count() >= 2;
+        Reader { rest: text, delimiter: [',', ';', '\t', '|'].into_iter().find(splits).unwrap_or(','), line: 1 }
+    }
+
+    fn record(&mut self) -> Result<Vec<String>, &'static str> {
+        let mut fields = Vec::new();
+        loop {
+            let field = self.field()?;
+            // Empty cells after the last column are not kept, so a line of delimiters takes no memory.
+            if fields.len() < COLUMNS.len() {
+                fields.push(field);
+            } else if !field.is_empty() {
+                return Err("the row has more than four fields");
+            }
+            let Some(rest) = self.rest.strip_prefix(self.delimiter) else { break };
+            self.rest = rest;
+        }
+        let next = self.rest.strip_prefix("\r\n").or_else(|| self.rest.strip_prefix(['\n', '\r']));
+        self.rest = next.or(self.rest.is_empty().then_some("")).ok_or("there is text after a closing quote")?;
+        self.line += 1;
+        Ok(fields)
+    }
+
+    /// White space around a field is not part of it, unless it is quoted. A quoted field may span lines.
+    fn field(&mut self) -> Result<String, &'static str> {
+        let delimiter = self.delimiter;
+        let ends = |character: char| character == delimiter || matches!(character, '\n' | '\r');
+        let is_blank = |character: char| character.is_whitespace() && !ends(character);
+        let start = self.rest.trim_start_matches(is_blank);
+        let Some(mut rest) = start.strip_prefix('"') else {
+            let (field, rest) = start.split_at(start.find(ends).unwrap_or(start.len()));
+            self.rest = rest;
+            return Ok(field.trim_end().to_owned());
+        };
+        let mut field = String::new();
+        loop {
+            let (part, after) = rest.split_once('"').ok_or("a quote is not closed")?;
+            field.push_str(part);
+            let Some(more) = after.strip_prefix('"') else {
+                self.rest = after.trim_start_matches(is_blank);
+                self.line += field.matches('\n').count();
+                return Ok(field);
+            };
+            field.push('"');
+            rest = more;
+        }
+    }
+}
+
+/// True if the text needs an apostrophe in front. That includes a formula that has some already, so that the reader
+/// can remove exactly one.
+fn is_formula(text: &str) -> bool {
+    text.trim_start_matches(['\'', ' ']).starts_with(FORMULA_STARTS)
+}
+
+/// A row as a line, without its end. A topic name needs no apostrophe: it cannot contain a function call.
+pub fn line(group: Option<&str>, key: &TopicPartition, offset: i64) -> String {
+    let row = format!("{},{},{offset}", quoted(&key.topic), key.partition);
+    match group {
+        Some(group) if is_formula(group) => format!("{},{row}", quoted(&format!("'{group}"))),
+        Some(group) => format!("{},{row}", quoted(group)),
+        None => row,
+    }
+}
+
+/// Quotes a field where Kafka's tool does: if it is long or has a character up to the comma. A semicolon and other
+/// white space are quoted too, because a spreadsheet may split at the first and the reader trims the second.
+fn quoted(text: &str) -> String {
+    const LONG: usize = 24;
+    match text.len() > LONG || text.chars().any(|it| it <= ',' || it == ';' || it.is_whitespace()) {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Vec<(Option<String>, String, i64)> {
+        let rows = offsets(text.as_bytes()).expect(text).into_iter();
+        rows.map(|row| (row.group, row.partition.to_string(), row.offset)).collect()
+    }
+
+    #[test]
+    fn files_from_spreadsheets_give_the_same_rows() {
+        let clean = read("orders,0,5\norders,1,12\n");
+        assert_eq!(clean, [(None, "orders-0".to_owned(), 5), (None, "orders-1".to_owned(), 12)]);
+        for text in [
+            "\u{feff}orders,0,5\r\norders,1,12\r\n",
+            "orders,0,5\rorders,1,12",
+            "orders,0.0,5.0\norders,1.0,12.0",
+            "TOPIC,PARTITION,OFFSET\norders,0,5\norders,1,12\n",
+            "New Offset;Topic;Partition\n5;orders;0\n12;orders;1\n",
+            "orders,0,5,\n\n,,,\norders,1,12,,,,\n",
+            "sep=;\r\norders;0;5\r\norders;1;12\r\n",
+            "\"orders\"\t\"0\"\t\"5\"\n orders \t 1 \t 12 \n",
+        ] {
+            assert_eq!(read(text), clean, "{text:?}");
+        }
+        assert_eq!(read(" the group , orders , 2 , 7 "), [(Some("the group".to_owned()), "orders-2".to_owned(), 7)]);
+    }
+
+    #[test]
+    fn an_invalid_row_is_rejected_with_its_line_and_the_cause() {
+        for (row, cause) in [
+            ("orders,0", "expected TOPIC"),
+            ("TOPIC,PARTITION,OFFSET,Remarks", "a header must be"),
+            (",0,1", "topic must be"),
+            ("orders,0,5.000", "offset must be"),
+            ("orders,x,1", "partition must be"),
+            ("orders,0,1.2E+07", "offset must be"),
+            ("orders,0,\"1\"7", "after a closing quote"),
+            ("orders,0,\"1", "not closed"),
+            ("g,orders,0,1,2", "more than four"),
+            (&"x".repeat(1_000_000), "… (1000000 bytes)"),
+        ] {
+            let error = offsets(format!("\"a\nb\",orders,0,1\n{row}").as_bytes()).expect_err(cause);
+            assert!(error.starts_with("line 3: ") && error.contains(cause) && error.len() < 300, "{error}");
+        }
+    }
+
+    #[test]
+    fn an_export_holds_no_formula_and_can_be_imported() {
+        let key = TopicPartition::new("a-topic-with-a-long-name-of-many-letters", 3);
+        let groups = ["billing", "a,b", " \"a\", b ", "two\r\nlines", "=1+1", "@x", "'=x", "'x", "a;=b;c", "a\u{a0}"];
+        for group in groups.map(Some).into_iter().chain([None]) {
+            let text = line(group, &key, 7);
+            assert!(!text.trim_start_matches('"').starts_with(FORMULA_STARTS), "{text}");
+            assert_eq!(read(&text), [(group.map(str::to_owned), key.to_string(), 7)], "{text}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! `vltava groups delete GROUP…`.
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use vltava_client::Admin;
+
+use super::named_or_all;
+
+/// Delete groups that have no members, with their offsets.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava groups delete billing")]
+pub(crate) struct Delete {
+    /// Group ids.
+    #[arg(required_unless_present = "all_groups", conflicts_with = "all_groups", value_name = "GROUP")]
+    groups: Vec<String>,
+    /// All groups.
+    #[arg(long)]
+    all_groups: bool,
+}
+
+impl Delete {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let (mut report, mut groups) = (Report::new(), Vec::new());
+        let names = named_or_all(admin, &self.groups, &mut report).await?;
+        for (id, outcome) in admin.delete_groups(names).await {
+            match outcome {
+                Ok(()) => {
+                    report.line(format!("{id}: deleted"));
+                    groups.push(json!({ "id": id, "deleted": true }));
+                }
+                Err(error) => report.fail("group", id, &error),
+            }
+        }
+        report.set("groups", Value::Array(groups));
+        Ok(report)
+    }
+}

@@ -1,0 +1,51 @@
+//! `vltava groups delete-offsets GROUP TOPIC[:PARTITION,…]…`.
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use terminal::parse;
+use vltava_client::Admin;
+
+use super::partitions_of;
+
+/// Delete a group's committed offsets for topics that it is not subscribed to.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava groups delete-offsets billing orders
+  vltava groups delete-offsets billing orders:0,1 payments")]
+pub(crate) struct DeleteOffsets {
+    /// The group id.
+    group: String,
+    /// Topics, each with an optional list of partitions.
+    #[arg(required = true, value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
+    topics: Vec<(String, Option<Vec<i32>>)>,
+}
+
+impl DeleteOffsets {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut report = Report::new();
+        let partitions = partitions_of(admin, &self.topics, &mut report).await;
+        let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET"]);
+        let mut rows = Vec::new();
+        if !partitions.is_empty() {
+            match admin.delete_group_offsets(&self.group, partitions).await {
+                Err(error) => report.fail("group", &self.group, &error),
+                Ok(outcomes) => {
+                    for (key, outcome) in outcomes {
+                        match outcome {
+                            Ok(()) => {
+                                table.row([key.topic.to_string(), key.partition.to_string(), "deleted".to_owned()]);
+                                rows.push(json!({ "topic": *key.topic, "partition": key.partition }));
+                            }
+                            Err(error) => report.fail("offset of", key, &error),
+                        }
+                    }
+                }
+            }
+        }
+        report.table(&table, "nothing was deleted");
+        report.set("deleted", Value::Array(rows));
+        Ok(report)
+    }
+}

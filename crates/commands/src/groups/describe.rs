@@ -1,0 +1,171 @@
+//! `vltava groups describe [GROUP…]`: offsets and lag, or members.
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash};
+use types::TopicPartition;
+use vltava_client::{Admin, AdminError, Each, GroupDescription, PartitionLag};
+
+use super::named_or_all;
+
+/// Describe groups: committed offsets, lag and members.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava groups describe billing                 offsets and lag of each partition
+  vltava groups describe billing --members       members and their assignments
+  vltava groups describe --json                  all groups")]
+pub(crate) struct Describe {
+    /// Group ids [default: all groups].
+    #[arg(value_name = "GROUP")]
+    groups: Vec<String>,
+    /// Show the members instead of the offsets.
+    #[arg(long)]
+    members: bool,
+}
+
+impl Describe {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let names = named_or_all(admin, &self.groups, &mut report).await?;
+        for (id, outcome) in admin.describe_groups(names).await {
+            let described = match outcome {
+                Ok(group) => admin.group_lag(&group).await.map(|lags| (group, lags)),
+                Err(error) => Err(error),
+            };
+            match described {
+                Ok((group, lags)) => {
+                    if !documents.is_empty() {
+                        report.line("");
+                    }
+                    self.tell(&mut report, &group, &lags);
+                    documents.push(document(&group, &lags));
+                }
+                Err(error) => report.fail("group", id, &error),
+            }
+        }
+        if documents.is_empty() && self.groups.is_empty() {
+            report.line("no groups");
+        }
+        report.set("groups", Value::Array(documents));
+        Ok(report)
+    }
+
+    fn tell(&self, report: &mut Report, group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) {
+        let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag()).sum();
+        let epochs = match (group.epoch, group.assignment_epoch) {
+            (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
+            (Some(epoch), of) => format!(", epoch {epoch}, assignment epoch {}", dash(of)),
+            (None, _) => String::new(),
+        };
+        report.line(format!(
+            "{}  ({}, {}, {} members, coordinator {}{}{epochs}, lag {total})",
+            group.group_id,
+            group.state,
+            group.kind.name(),
+            group.members.len(),
+            dash(group.coordinator),
+            if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) },
+        ));
+        match self.members {
+            true => report.table(&members(group), "no members"),
+            false => report.table(&offsets(group, lags), "no offsets"),
+        }
+        for (key, lag) in lags {
+            if let Err(error) = lag {
+                report.fail("offset of", key, error);
+            }
+        }
+    }
+}
+
+fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER", "HOST", "CLIENT"]);
+    for (key, lag) in lags {
+        let Ok(lag) = lag else { continue };
+        let member = lag.member.and_then(|place| group.members.get(place));
+        table.row([
+            key.topic.to_string(),
+            key.partition.to_string(),
+            dash(lag.committed.as_ref().map(|committed| committed.offset)),
+            dash(lag.end),
+            dash(lag.lag()),
+            dash(member.map(|member| &member.member_id)),
+            dash(member.map(|member| &member.host)),
+            dash(member.map(|member| &member.client_id)),
+        ]);
+    }
+    table
+}
+
+fn members(group: &GroupDescription) -> Table {
+    let columns = ["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS", "EPOCH", "SHALL HAVE"];
+    // Members of classic groups have no epoch, and what they shall have is what they have.
+    let shown = if group.epoch.is_some() { columns.len() } else { columns.len() - 2 };
+    let mut table = Table::new(&columns[..shown]);
+    let partitions = |partitions: &[TopicPartition]| dash(Some(by_topic(partitions)).filter(|text| !text.is_empty()));
+    for member in &group.members {
+        let cells = [
+            member.member_id.clone(),
+            dash(member.instance_id.as_ref()),
+            member.host.clone(),
+            member.client_id.clone(),
+            partitions(&member.assignment),
+            dash(member.epoch),
+            partitions(member.target.as_deref().unwrap_or_default()),
+        ];
+        table.row(cells.into_iter().take(shown));
+    }
+    table
+}
+
+/// `orders:0,1 payments:3`.
+fn by_topic(partitions: &[TopicPartition]) -> String {
+    let mut sorted: Vec<&TopicPartition> = partitions.iter().collect();
+    sorted.sort();
+    let mut text = String::new();
+    let mut last = None;
+    for key in sorted {
+        match last == Some(&key.topic) {
+            true => text.push_str(&format!(",{}", key.partition)),
+            false => {
+                text.push_str(&format!("{}{}:{}", if text.is_empty() { "" } else { " " }, key.topic, key.partition))
+            }
+        }
+        last = Some(&key.topic);
+    }
+    text
+}
+
+fn document(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) -> Value {
+    let offset = |(key, lag): (&TopicPartition, &Result<PartitionLag, AdminError>)| {
+        let lag = lag.as_ref().ok()?;
+        let committed = lag.committed.as_ref();
+        Some(json!({
+            "topic": *key.topic, "partition": key.partition,
+            "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|it| it.leader_epoch),
+            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.lag(),
+            "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),
+        }))
+    };
+    let partition = |key: &TopicPartition| json!({ "topic": *key.topic, "partition": key.partition });
+    let members: Vec<Value> = group
+        .members
+        .iter()
+        .map(|member| {
+            json!({
+                "id": member.member_id, "instance_id": member.instance_id, "client_id": member.client_id,
+                "host": member.host, "epoch": member.epoch,
+                "partitions": member.assignment.iter().map(partition).collect::<Vec<_>>(),
+                "target": member.target.as_ref().map(|target| target.iter().map(partition).collect::<Vec<_>>()),
+                "upgraded": member.upgraded,
+            })
+        })
+        .collect();
+    json!({
+        "id": group.group_id, "kind": group.kind.name(), "state": group.state, "protocol_type": group.protocol_type,
+        "assignor": group.assignor, "coordinator": group.coordinator, "epoch": group.epoch,
+        "assignment_epoch": group.assignment_epoch,
+        "members": members, "offsets": lags.iter().filter_map(offset).collect::<Vec<_>>(),
+    })
+}

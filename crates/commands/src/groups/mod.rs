@@ -1,0 +1,86 @@
+//! `vltava groups …`: one file per verb.
+
+pub mod csv;
+pub(crate) mod delete;
+pub(crate) mod delete_offsets;
+pub(crate) mod describe;
+pub mod list;
+pub mod offsets_file;
+pub mod reset_offsets;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use types::TopicPartition;
+use vltava_client::{Admin, GroupFilter};
+
+/// Manage consumer groups: members, offsets and lag.
+#[derive(Debug, Args)]
+pub struct Groups {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(list::List),
+    Describe(describe::Describe),
+    Delete(delete::Delete),
+    ResetOffsets(reset_offsets::ResetOffsets),
+    DeleteOffsets(delete_offsets::DeleteOffsets),
+}
+
+impl Groups {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Groups { connect, verb } = self;
+        connect.run(async |admin| match verb {
+            Verb::List(verb) => verb.run(&admin).await,
+            Verb::Describe(verb) => verb.run(&admin).await,
+            Verb::Delete(verb) => verb.run(&admin).await,
+            Verb::ResetOffsets(verb) => verb.run(&admin).await,
+            Verb::DeleteOffsets(verb) => verb.run(&admin).await,
+        })
+    }
+}
+
+/// The ids of these groups, or without any of all that there are; brokers that do not answer are reported.
+async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> Result<Vec<String>, Failure> {
+    if !names.is_empty() {
+        return Ok(names.to_vec());
+    }
+    let listed = admin.list_groups(&GroupFilter::default()).await?;
+    listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
+    Ok(listed.found.into_iter().map(|group| group.group_id).collect())
+}
+
+/// The partitions that `TOPIC` and `TOPIC:PARTITION,…` name; a topic that cannot be described is reported.
+pub(crate) async fn partitions_of(
+    admin: &Admin,
+    topics: &[(String, Option<Vec<i32>>)],
+    report: &mut Report,
+) -> Vec<TopicPartition> {
+    let whole = topics.iter().filter(|(_, partitions)| partitions.is_none()).map(|(topic, _)| topic.as_str());
+    let mut found = Vec::new();
+    for (topic, outcome) in admin.describe_topics(whole).await {
+        match outcome {
+            Ok(described) => {
+                let numbers = described.partitions.iter().map(|it| it.partition);
+                found.extend(numbers.map(|partition| TopicPartition::new(topic.as_str(), partition)));
+            }
+            Err(error) => report.fail("topic", topic, &error),
+        }
+    }
+    for (topic, partitions) in topics {
+        let partitions = partitions.iter().flatten();
+        found.extend(partitions.map(|partition| TopicPartition::new(topic.as_str(), *partition)));
+    }
+    found.sort();
+    found.dedup();
+    found
+}

@@ -1,0 +1,26 @@
+//! Vltava's own client commands.
+//!
+//! `vltava <noun> <verb>` is `<noun>/<verb>.rs`, or `<noun>.rs` for a small family. A subcommand calls the client library
+//! and returns a report, which is printed as text or as JSON. The other public items are shared with `kafka-tools`.
+
+pub mod acls;
+pub mod api_versions;
+pub mod bench;
+pub mod certs;
+pub mod cluster;
+pub mod completion;
+pub mod configs;
+pub mod features;
+pub mod groups;
+pub mod log;
+pub mod logdirs;
+pub mod partitions;
+pub mod profile;
+pub mod quorum;
+pub mod quotas;
+pub mod schemas;
+pub mod stdio;
+pub mod tokens;
+pub mod topics;
+pub mod transactions;
+pub mod users;

@@ -1,0 +1,207 @@
+//! Records of the cluster's own logs as JSON, in the form of Kafka's dump tool.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use records::RecordError;
+use records::describe::{
+    CoordinatorLog, Described, DescribedRecord, describe_key, describe_metadata, describe_remote_log, describe_value,
+};
+use types::{CLUSTER_METADATA, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+
+use super::member::with_members;
+
+/// How records are shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decoder {
+    /// Keys and values as text.
+    Text,
+    /// Records of the metadata log, without passwords and what stands for them.
+    ClusterMetadata,
+    /// Records of the metadata log with all that is in them, as Kafka's tool prints them.
+    ClusterMetadataWithSecrets,
+    /// Records of the tiering log.
+    RemoteLogMetadata,
+    /// Records of a coordinator's log.
+    Coordinator(CoordinatorLog),
+}
+
+impl Decoder {
+    /// The decoder for a topic's log.
+    pub(crate) fn for_topic(topic: &str) -> Decoder {
+        match topic {
+            CLUSTER_METADATA => Decoder::ClusterMetadata,
+            CONSUMER_OFFSETS => Decoder::Coordinator(CoordinatorLog::Groups),
+            TRANSACTION_STATE => Decoder::Coordinator(CoordinatorLog::Transactions),
+            SHARE_GROUP_STATE => Decoder::Coordinator(CoordinatorLog::Shares),
+            "__remote_log_metadata" => Decoder::RemoteLogMetadata,
+            _ => Decoder::Text,
+        }
+    }
+
+    /// Key and value of a record as text; what is not there is left out.
+    pub fn texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
+        let plain = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        match self {
+            Decoder::Text => (key.map(plain), value.map(plain)),
+            Decoder::ClusterMetadata => {
+                (None, value.map(|value| metadata(describe_metadata(value.clone()).map(without_secrets))))
+            }
+            Decoder::ClusterMetadataWithSecrets => {
+                (None, value.map(|value| metadata(describe_metadata(value.clone()))))
+            }
+            Decoder::RemoteLogMetadata => (None, value.map(|value| metadata(describe_remote_log(value.clone())))),
+            Decoder::Coordinator(log) => coordinator(log, key, value),
+        }
+    }
+}
+
+/// Hides values of sensitive keys, and the keys of SCRAM credentials: passwords can be guessed from them.
+fn without_secrets(mut record: DescribedRecord) -> DescribedRecord {
+    let Described::Fields(fields) = &mut record.fields else { return record };
+    let is_secret = |(name, value): &(String, Described)| match value {
+        Described::Text(key) => name == "name" && config::is_sensitive(key),
+        _ => false,
+    };
+    let secrets: &[&str] = match record.name.as_str() {
+        "ConfigRecord" if fields.iter().any(is_secret) => &["value"],
+        "UserScramCredentialRecord" => &["storedKey", "serverKey"],
+        _ => &[],
+    };
+    for (name, value) in fields {
+        if secrets.contains(&name.as_str()) && *value != Described::Null {
+            *value = Described::Text("[hidden]".into());
+        }
+    }
+    record
+}
+
+/// `{"type":"TOPIC_RECORD","version":0,"data":{…}}`.
+fn metadata<E: std::fmt::Display>(described: Result<DescribedRecord, E>) -> String {
+    match described {
+        Ok(it) => {
+            let data = json(&it.fields);
+            format!(r#"{{"type":"{}","version":{},"data":{data}}}"#, snake_case(&it.name), it.version)
+        }
+        Err(error) => format!("Error at {error}"),
+    }
+}
+
+fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
+    let Some(described) = key.map(|key| describe_key(log, key.clone())) else { return (None, None) };
+    match described {
+        Err(error) => (Some(format!("Unknown record: {error}")), None),
+        Ok(key) => {
+            let text = format!(r#"{{"type":"{}","data":{}}}"#, key.number, json(&key.fields));
+            let value = match value.map(|value| describe_value(log, key.number, value.clone())) {
+                None => "<DELETE>".to_owned(),
+                Some(Ok(it)) => {
+                    let fields = if it.name == "GroupMetadataValue" { with_members(it.fields) } else { it.fields };
+                    format!(r#"{{"version":"{}","data":{}}}"#, it.version, json(&fields))
+                }
+                Some(Err(error)) => format!("Error at {error}"),
+            };
+            (Some(text), Some(value))
+        }
+    }
+}
+
+/// A record of a coordinator's log as Kafka's formatters of console consumers have it:
+/// `{"key":{"type":1,"data":{…}},"value":{"version":3,"data":{…}}}`. Nothing for kinds that are not wanted, or not known; no `kinds` means all.
+pub fn document(
+    log: CoordinatorLog,
+    kinds: &[i16],
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<String>, RecordError> {
+    let key = match describe_key(log, key.clone()) {
+        Err(RecordError::UnknownType(_)) => return Ok(None),
+        described => described?,
+    };
+    if !kinds.is_empty() && !kinds.contains(&key.number) {
+        return Ok(None);
+    }
+    let value = match value {
+        None => "null".to_owned(),
+        Some(value) => {
+            let value = describe_value(log, key.number, value.clone())?;
+            format!(r#"{{"version":{},"data":{}}}"#, value.version, json(&value.fields))
+        }
+    };
+    Ok(Some(format!(r#"{{"key":{{"type":{},"data":{}}},"value":{value}}}"#, key.number, json(&key.fields))))
+}
+
+/// The value as JSON, the fields in the order of their table.
+pub(crate) fn json(described: &Described) -> String {
+    let text = |text: &str| serde_json::Value::from(text).to_string();
+    match described {
+        Described::Null => "null".to_owned(),
+        Described::Bool(value) => value.to_string(),
+        Described::Int(value) => value.to_string(),
+        Described::Float(value) => double(*value),
+        Described::Text(value) => text(value),
+        Described::Uuid(value) => text(&value.to_string()),
+        Described::Bytes(value) => text(&STANDARD.encode(value)),
+        Described::List(values) => format!("[{}]", values.iter().map(json).collect::<Vec<_>>().join(",")),
+        Described::Fields(fields) => {
+            let fields: Vec<String> =
+                fields.iter().map(|(name, value)| format!("{}:{}", text(name), json(value))).collect();
+            format!("{{{}}}", fields.join(","))
+        }
+    }
+}
+
+/// `TOPIC_RECORD` for `TopicRecord`.
+fn snake_case(name: &str) -> String {
+    let mut text = String::new();
+    for (place, letter) in name.chars().enumerate() {
+        if place > 0 && letter.is_ascii_uppercase() {
+            text.push('_');
+        }
+        text.push(letter.to_ascii_uppercase());
+    }
+    text
+}
+
+/// `Double.toString()`.
+pub fn double(value: f64) -> String {
+    let fraction = |text: &str| if text.contains('.') { text.to_owned() } else { format!("{text}.0") };
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
+        return fraction(&value.to_string());
+    }
+    let text = format!("{value:E}");
+    match text.split_once('E') {
+        Some((digits, exponent)) => format!("{}E{exponent}", fraction(digits)),
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_hidden_except_from_kafkas_tool() {
+        let shown = |decoder: Decoder, name: &str| {
+            let record = records::ConfigRecord {
+                resource_type: 4,
+                name: name.into(),
+                value: Some("s3cret".into()),
+                ..Default::default()
+            };
+            let value = records::metadata::encode_one(&record, 0).unwrap();
+            decoder.texts(None, Some(&value)).1.unwrap().contains("s3cret")
+        };
+        assert!(!shown(Decoder::ClusterMetadata, "listener.name.external.ssl.keystore.password"));
+        assert!(shown(Decoder::ClusterMetadata, "retention.ms"));
+        assert!(shown(Decoder::ClusterMetadataWithSecrets, "ssl.keystore.password"));
+    }
+
+    #[test]
+    fn names_of_records_are_kafkas() {
+        assert_eq!(snake_case("RegisterBrokerRecord"), "REGISTER_BROKER_RECORD");
+        let fields =
+            vec![("a".to_owned(), Described::Int(1)), ("b".to_owned(), Described::Bytes(Bytes::from_static(b"x")))];
+        assert_eq!(json(&Described::Fields(fields)), r#"{"a":1,"b":"eA=="}"#);
+    }
+}

@@ -1,0 +1,356 @@
+//! `vltava log dump PATH…`: what the files say.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use batch::{BatchView, Records, TimestampType};
+use bytes::Bytes;
+use clap::Args;
+use runtime::Disk;
+use serde_json::{Value, json};
+use storage::inspect::{BatchFile, Damage, FileKind, Found, SmallFile, read_small};
+use terminal::exit::Failure;
+use terminal::output::dash;
+
+use super::control_records::document;
+use super::described::Decoder;
+use super::files::{find, topic_of};
+
+/// Print the contents of segments, indexes, snapshots, checkpoints and metadata files.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Corrupt data is reported with its file position. The rest is still read, and the exit code is 1.
+
+Examples:
+  vltava log dump /data/orders-0                             all files of a partition
+  vltava log dump /data/orders-0/00000000000000000000.log --records
+  vltava log dump /data/__cluster_metadata-0 --records       the cluster's metadata, record by record
+  vltava log dump /data --json"
+)]
+pub(super) struct Dump {
+    /// Files, partition directories or log directories.
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Also print the records in each batch.
+    #[arg(short, long)]
+    records: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Dump {
+    pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        let files = find(&self.paths)?;
+        let out = BufWriter::new(io::stdout().lock());
+        let mut printer = Printer { out, json: self.json, any: false, damages: Vec::new() };
+        match self.print(&files, &mut printer) {
+            // Whoever read it had enough.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+            Err(error) => Err(error.into()),
+            Ok(()) => {
+                // What they are stands in the text, or in the document.
+                match printer.damages.len() {
+                    0 => return Ok(ExitCode::SUCCESS),
+                    _ if self.json => {}
+                    1 => terminal::error("found corrupt data at one position, marked with !!"),
+                    count => terminal::error(&format!("found corrupt data at {count} positions, marked with !!")),
+                }
+                Ok(ExitCode::FAILURE)
+            }
+        }
+    }
+
+    fn print(&self, files: &[(PathBuf, FileKind)], printer: &mut Printer<impl Write>) -> io::Result<()> {
+        let disk = Disk::os();
+        printer.begin()?;
+        for (path, kind) in files {
+            let read = match kind {
+                FileKind::Log | FileKind::Checkpoint => self.batches(&disk, path, *kind, printer),
+                kind => small(&disk, path, *kind, printer),
+            };
+            match read {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(error),
+                Err(error) => {
+                    printer.damage(path, Damage { position: 0, reason: format!("cannot be read: {error}") })?
+                }
+                Ok(()) => {}
+            }
+        }
+        printer.end()
+    }
+
+    fn batches(&self, disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
+        let decoder = match kind {
+            FileKind::Checkpoint => Decoder::ClusterMetadata,
+            _ => topic_of(path).map_or(Decoder::Text, |topic| Decoder::for_topic(&topic)),
+        };
+        let mut file = BatchFile::open(disk, path)?;
+        printer.file(path, kind)?;
+        while let Some(found) = file.next_found()? {
+            match found {
+                Found::Damage(damage) => printer.damage(path, damage)?,
+                Found::Batch { position, bytes } => {
+                    let Ok(batch) = BatchView::parse_stored(&bytes) else { continue };
+                    let valid = batch.check_crc();
+                    printer.batch(position, &batch, valid.is_ok())?;
+                    match valid {
+                        Err(error) => printer.damage(path, Damage { position, reason: error.to_string() })?,
+                        Ok(()) if self.records => self.records(path, position, &bytes, decoder, printer)?,
+                        Ok(()) => {}
+                    }
+                }
+            }
+        }
+        printer.file_end()
+    }
+
+    fn records(
+        &self,
+        path: &Path,
+        position: u64,
+        bytes: &Bytes,
+        decoder: Decoder,
+        printer: &mut Printer<impl Write>,
+    ) -> io::Result<()> {
+        let wrong = |reason: String| Damage { position, reason };
+        let records = match Records::new(bytes) {
+            Ok(records) => records,
+            Err(error) => return printer.damage(path, wrong(error.to_string())),
+        };
+        let is_control = records.header().is_control();
+        for record in records {
+            match record {
+                Err(error) => return printer.damage(path, wrong(error.to_string())),
+                Ok(record) => {
+                    let (key, value) = match is_control {
+                        true => (Some(document(&record)), None),
+                        false => decoder.texts(record.key.as_ref(), record.value.as_ref()),
+                    };
+                    printer.record(&record, key, value, is_control || decoder != Decoder::Text)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Write>) -> io::Result<()> {
+    let (content, damages) = read_small(disk, path, kind)?;
+    printer.file(path, kind)?;
+    match content {
+        SmallFile::OffsetIndex(entries) => {
+            for (offset, position) in entries {
+                printer.entry(
+                    &format!("offset {offset} position {position}"),
+                    &json!({ "offset": offset, "position": position }),
+                )?;
+            }
+        }
+        SmallFile::TimeIndex(entries) => {
+            for (timestamp, offset) in entries {
+                let text = format!("timestamp {timestamp} offset {offset}");
+                printer.entry(&text, &json!({ "timestamp_ms": timestamp, "offset": offset }))?;
+            }
+        }
+        SmallFile::TxnIndex(entries) => {
+            for it in entries {
+                let text = format!(
+                    "producer {} aborted {} to {}, last stable {}",
+                    it.producer_id, it.first_offset, it.last_offset, it.last_stable_offset
+                );
+                printer.entry(
+                    &text,
+                    &json!({
+                        "producer_id": it.producer_id, "first_offset": it.first_offset, "last_offset": it.last_offset,
+                        "last_stable_offset": it.last_stable_offset,
+                    }),
+                )?;
+            }
+        }
+        SmallFile::ProducerSnapshot(entries) => {
+            for it in entries {
+                let open = Some(it.transaction_first_offset).filter(|offset| *offset >= 0);
+                let text = format!(
+                    "producer {} epoch {} last sequence {} last offset {} coordinator epoch {} transaction from {} at {}",
+                    it.producer_id,
+                    it.epoch,
+                    it.last_sequence,
+                    it.last_offset,
+                    it.coordinator_epoch,
+                    dash(open),
+                    it.timestamp_ms
+                );
+                printer.entry(
+                    &text,
+                    &json!({
+                        "producer_id": it.producer_id, "epoch": it.epoch, "last_sequence": it.last_sequence,
+                        "last_offset": it.last_offset, "offset_delta": it.offset_delta, "timestamp_ms": it.timestamp_ms,
+                        "coordinator_epoch": it.coordinator_epoch, "transaction_first_offset": open,
+                    }),
+                )?;
+            }
+        }
+        SmallFile::LeaderEpochs(entries) => {
+            for (epoch, offset) in entries {
+                printer.entry(
+                    &format!("epoch {epoch} from offset {offset}"),
+                    &json!({ "epoch": epoch, "offset": offset }),
+                )?;
+            }
+        }
+        SmallFile::PartitionMetadata(id) => {
+            printer.entry(&format!("topic id {id}"), &json!({ "topic_id": id.to_string() }))?
+        }
+        SmallFile::OffsetCheckpoint(entries) => {
+            for (topic, partition, offset) in entries {
+                let text = format!("{topic}-{partition} offset {offset}");
+                printer.entry(&text, &json!({ "topic": topic, "partition": partition, "offset": offset }))?;
+            }
+        }
+        SmallFile::Text(lines) => {
+            for line in lines {
+                printer.entry(&line, &json!({ "line": line }))?;
+            }
+        }
+    }
+    for damage in damages {
+        printer.damage(path, damage)?;
+    }
+    printer.file_end()
+}
+
+/// Writes as it reads: logs are larger than memory.
+struct Printer<W> {
+    out: W,
+    json: bool,
+    /// Has the present list an element already?
+    any: bool,
+    damages: Vec<(PathBuf, Damage)>,
+}
+
+impl<W: Write> Printer<W> {
+    fn begin(&mut self) -> io::Result<()> {
+        if self.json { write!(self.out, "{{\"files\":[") } else { Ok(()) }
+    }
+
+    fn file(&mut self, path: &Path, kind: FileKind) -> io::Result<()> {
+        let first = !std::mem::replace(&mut self.any, true);
+        if self.json {
+            let comma = if first { "" } else { "," };
+            let (path, kind) = (json!(path.display().to_string()), json!(kind.name()));
+            self.any = false;
+            write!(self.out, "{comma}\n{{\"path\":{path},\"kind\":{kind},\"entries\":[")
+        } else {
+            let gap = if first { "" } else { "\n" };
+            writeln!(self.out, "{gap}{}", terminal::bold(&format!("{} ({})", path.display(), kind.name())))
+        }
+    }
+
+    fn file_end(&mut self) -> io::Result<()> {
+        self.any = true;
+        if self.json { write!(self.out, "]}}") } else { Ok(()) }
+    }
+
+    /// The end of the document, with what is damaged.
+    fn end(&mut self) -> io::Result<()> {
+        if self.json {
+            let errors = self.damages.iter().map(|(path, damage)| {
+                json!({
+                    "kind": "file", "name": path.display().to_string(), "code": null, "position": damage.position,
+                    "message": damage.reason,
+                })
+            });
+            let errors: Vec<Value> = errors.collect();
+            writeln!(self.out, "],\n\"errors\":{}}}", Value::Array(errors))?;
+        }
+        self.out.flush()
+    }
+
+    fn entry(&mut self, text: &str, document: &Value) -> io::Result<()> {
+        if self.json {
+            let comma = if std::mem::replace(&mut self.any, true) { "," } else { "" };
+            write!(self.out, "{comma}\n  {document}")
+        } else {
+            // What records hold commands no terminal, and begins no line of its own.
+            writeln!(self.out, "  {}", terminal::visible(text))
+        }
+    }
+
+    fn damage(&mut self, path: &Path, damage: Damage) -> io::Result<()> {
+        if !self.json {
+            writeln!(self.out, "  !! at {}: {}", damage.position, damage.reason)?;
+        }
+        self.damages.push((path.to_owned(), damage));
+        Ok(())
+    }
+
+    fn batch(&mut self, position: u64, batch: &BatchView<'_>, valid: bool) -> io::Result<()> {
+        let codec = batch.codec().map_or("unknown", |codec| codec.name());
+        let mut text = format!(
+            "{}..{} at {position}: {}, {} bytes, epoch {}, {codec}",
+            batch.base_offset(),
+            batch.last_offset(),
+            terminal::output::counted(batch.count(), "record"),
+            batch.size(),
+            batch.leader_epoch()
+        );
+        if batch.has_producer_id() {
+            text.push_str(&format!(
+                ", producer {} epoch {} sequence {}",
+                batch.producer_id(),
+                batch.producer_epoch(),
+                batch.base_sequence()
+            ));
+        }
+        text.push_str(if batch.is_transactional() { ", transactional" } else { "" });
+        text.push_str(if batch.is_control() { ", control" } else { "" });
+        text.push_str(if valid { "" } else { ", CRC WRONG" });
+        let timestamp_type = match batch.timestamp_type() {
+            TimestampType::CreateTime => "CreateTime",
+            TimestampType::LogAppendTime => "LogAppendTime",
+        };
+        self.entry(&text, &json!({
+            "position": position, "base_offset": batch.base_offset(), "last_offset": batch.last_offset(),
+            "records": batch.count(), "size": batch.size(), "leader_epoch": batch.leader_epoch(), "codec": codec,
+            "producer_id": batch.producer_id(), "producer_epoch": batch.producer_epoch(),
+            "base_sequence": batch.base_sequence(), "transactional": batch.is_transactional(),
+            "control": batch.is_control(), "timestamp_type": timestamp_type, "max_timestamp_ms": batch.max_timestamp(),
+            "crc_valid": valid,
+        }))
+    }
+
+    fn record(
+        &mut self,
+        record: &batch::Record,
+        key: Option<String>,
+        value: Option<String>,
+        is_decoded: bool,
+    ) -> io::Result<()> {
+        let headers: Vec<String> =
+            record.headers.iter().map(|header| String::from_utf8_lossy(&header.key).into_owned()).collect();
+        let mut text = format!("    {} at {}", record.offset, record.timestamp);
+        if !headers.is_empty() {
+            text.push_str(&format!(" headers {}", headers.join(",")));
+        }
+        key.iter().for_each(|key| text.push_str(&format!(" key {key}")));
+        match &value {
+            Some(value) => text.push_str(&format!(" value {value}")),
+            None if key.is_some() && record.value.is_none() => text.push_str(" (deleted)"),
+            None => {}
+        }
+        // What users wrote stays a text: as JSON, `null` would be a deletion and long numbers would be rounded.
+        let parsed = |text: &Option<String>| match text {
+            Some(text) if is_decoded => serde_json::from_str(text).unwrap_or(json!(text)),
+            text => json!(text),
+        };
+        self.entry(
+            &text,
+            &json!({
+                "offset": record.offset, "timestamp_ms": record.timestamp, "headers": headers, "key": parsed(&key),
+                "value": parsed(&value),
+            }),
+        )
+    }
+}

@@ -1,0 +1,82 @@
+//! Which files a path means: itself, or everything of Kafka's below it.
+
+use std::path::{Path, PathBuf};
+
+use runtime::Disk;
+use storage::inspect::FileKind;
+use terminal::exit::Failure;
+
+/// Directories in directories in directories: a log directory has no more.
+const DEEPEST: usize = 3;
+
+/// The files that these paths mean, in the order of their names. A file that was named must be one of Kafka's.
+pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failure> {
+    let disk = Disk::os();
+    let mut files = Vec::new();
+    for path in paths {
+        if path.is_dir() {
+            walk(&disk, path, 0, &mut files)?;
+            continue;
+        }
+        if !path.exists() {
+            return Err(Failure::new(format!("{} does not exist", path.display())));
+        }
+        let kind = FileKind::of(path).ok_or_else(|| {
+            Failure::new(format!(
+                "{} does not have a Kafka file name; specify a segment or a directory",
+                path.display()
+            ))
+        })?;
+        files.push((path.clone(), kind));
+    }
+    match files.is_empty() {
+        true => {
+            Err(Failure::new("no Kafka files were found: specify a log directory, a partition directory or a file"))
+        }
+        false => Ok(files),
+    }
+}
+
+fn walk(disk: &Disk, directory: &Path, depth: usize, files: &mut Vec<(PathBuf, FileKind)>) -> Result<(), Failure> {
+    let entries = disk.list(directory).map_err(|error| {
+        Failure::new(format!("cannot read {}: {error}; check its permissions", directory.display()))
+    })?;
+    let mut names: Vec<PathBuf> = entries.into_iter().map(|entry| directory.join(entry.name)).collect();
+    names.sort();
+    for path in names {
+        if path.is_dir() {
+            if depth < DEEPEST {
+                walk(disk, &path, depth + 1, files)?;
+            }
+        } else if let Some(kind) = FileKind::of(&path) {
+            files.push((path, kind));
+        }
+    }
+    Ok(())
+}
+
+/// Whose records a segment has, by the directory it is in: `orders` for `…/orders-0/….log`.
+pub(crate) fn topic_of(path: &Path) -> Option<String> {
+    // A file may be named from within its directory.
+    let path = std::path::absolute(path).ok()?;
+    let directory = path.parent()?.file_name()?.to_str()?;
+    // A directory that waits for its removal is called <topic>-<partition>.<id>-delete, and a stray ends in -stray.
+    let directory = directory
+        .rsplit_once('.')
+        .filter(|(_, rest)| rest.ends_with("-delete") || rest.ends_with("-stray"))
+        .map_or(directory, |(name, _)| name);
+    directory.rsplit_once('-').map(|(topic, _)| topic.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_are_known_by_their_directories() {
+        assert_eq!(topic_of(Path::new("/d/orders-0/00000000000000000000.log")).as_deref(), Some("orders"));
+        assert_eq!(topic_of(Path::new("/d/__cluster_metadata-0/x.log")).as_deref(), Some("__cluster_metadata"));
+        assert_eq!(topic_of(Path::new("/d/a.b-1.0f-stray/x.log")).as_deref(), Some("a.b"));
+        assert_eq!(topic_of(Path::new("/d/a-b-12/x.log")).as_deref(), Some("a-b"));
+    }
+}

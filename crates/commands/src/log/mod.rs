@@ -1,0 +1,36 @@
+//! `vltava log …`: files of a log directory, read offline.
+
+pub mod control_records;
+pub mod described;
+mod dump;
+mod files;
+mod member;
+mod verify;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use terminal::exit::Failure;
+
+/// Inspect the files of a log directory. No running node is needed, and nothing is changed.
+#[derive(Debug, Args)]
+pub struct Log {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Dump(dump::Dump),
+    Verify(verify::Verify),
+}
+
+impl Log {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        match self.verb {
+            Verb::Dump(verb) => verb.run(),
+            Verb::Verify(verb) => verb.run(),
+        }
+    }
+}

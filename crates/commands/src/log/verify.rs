@@ -1,0 +1,179 @@
+//! `vltava log verify PATH…`: are the files in order?
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use batch::{BatchView, ControlRecordType, Records, control_record_type};
+use bytes::Bytes;
+use clap::Args;
+use runtime::Disk;
+use serde_json::{Value, json};
+use storage::inspect::{BatchFile, Damage, FileKind, Found, read_small, verify_segment};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash};
+use types::CLUSTER_METADATA;
+
+use super::files::{find, topic_of};
+
+/// Verify batches, CRCs, offset order, index entries and metadata records.
+#[derive(Debug, Args)]
+#[command(after_help = "Reads all files without changing them. The exit code is 1 if any data is corrupt.
+
+Examples:
+  vltava log verify /data
+  vltava log verify /data/orders-0 --json")]
+pub(super) struct Verify {
+    /// Files, partition directories or log directories.
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+/// What was counted in a segment or a snapshot.
+#[derive(Default)]
+struct Counted {
+    batches: u64,
+    records: u64,
+    offsets: Option<(i64, i64)>,
+}
+
+impl Verify {
+    pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        let disk = Disk::os();
+        let files = find(&self.paths)?;
+        let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
+        let mut rows = Vec::new();
+        let mut damages: Vec<(PathBuf, Damage)> = Vec::new();
+        let segments: BTreeSet<&PathBuf> =
+            files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
+        for (number, (path, kind)) in files.iter().enumerate() {
+            // An index is looked at together with its segment.
+            let is_index = matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TxnIndex);
+            if is_index && segments.contains(&path.with_extension("log")) {
+                continue;
+            }
+            let of_all = format!("{} of {} files", number + 1, files.len());
+            let (counted, found) = check(&disk, path, *kind, &of_all);
+            if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !found.is_empty() {
+                let is_batches = matches!(kind, FileKind::Log | FileKind::Checkpoint);
+                let number = |count: u64| if is_batches { count.to_string() } else { "-".to_owned() };
+                table.row([
+                    path.display().to_string(),
+                    kind.name().to_owned(),
+                    number(counted.batches),
+                    number(counted.records),
+                    dash(counted.offsets.map(|(first, _)| first)),
+                    dash(counted.offsets.map(|(_, last)| last)),
+                    found.len().to_string(),
+                ]);
+            }
+            rows.push(json!({
+                "path": path.display().to_string(), "kind": kind.name(), "batches": counted.batches,
+                "records": counted.records, "first_offset": counted.offsets.map(|(first, _)| first),
+                "last_offset": counted.offsets.map(|(_, last)| last), "damages": found.len(),
+            }));
+            damages.extend(found);
+        }
+        terminal::end_progress();
+        let mut report = Report::new();
+        report.table(&table, "no segments");
+        report.line(match damages.len() {
+            0 => format!("{} files, no corruption", files.len()),
+            count => format!("{} files, {count} corrupt positions", files.len()),
+        });
+        report.set("files", Value::Array(rows));
+        for (path, damage) in damages {
+            let place = format!("{} at {}", path.display(), damage.position);
+            report.refuse("file", place, damage.reason);
+        }
+        Ok(report.print(self.json)?)
+    }
+}
+
+fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Damage)>) {
+    let progress = |done: u64, length: u64| {
+        let percent = (done * 100).checked_div(length).unwrap_or(100);
+        terminal::progress(&format!("{of_all}: {} {percent} %", path.display()));
+    };
+    let is_metadata = kind == FileKind::Checkpoint || topic_of(path).as_deref() == Some(CLUSTER_METADATA);
+    let checked = match kind {
+        FileKind::Log => verify_segment(disk, path, progress).and_then(|report| {
+            let mut damages = report.damages;
+            if is_metadata {
+                damages.extend(undecodable(disk, path)?);
+            }
+            Ok((Counted { batches: report.batches, records: report.records, offsets: report.offsets }, damages))
+        }),
+        FileKind::Checkpoint => snapshot(disk, path),
+        // An index whose segment is not among the files, and everything that stands alone.
+        kind => read_small(disk, path, kind).map(|(_, damages)| {
+            (Counted::default(), damages.into_iter().map(|damage| (path.to_owned(), damage)).collect())
+        }),
+    };
+    checked.unwrap_or_else(|error| {
+        let damage = Damage { position: 0, reason: format!("cannot be read: {error}") };
+        (Counted::default(), vec![(path.to_owned(), damage)])
+    })
+}
+
+/// A snapshot of the metadata: whole batches, records that are known, and the footer.
+fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Damage)>)> {
+    let (mut counted, mut damages) = (Counted::default(), Vec::new());
+    let mut is_complete = false;
+    let mut file = BatchFile::open(disk, path)?;
+    while let Some(found) = file.next_found()? {
+        match found {
+            Found::Damage(damage) => damages.push((path.to_owned(), damage)),
+            Found::Batch { position, bytes } => {
+                let Ok(batch) = BatchView::parse(&bytes) else { continue };
+                match batch.check_crc() {
+                    Err(error) => damages.push((path.to_owned(), Damage { position, reason: error.to_string() })),
+                    Ok(()) => {
+                        let first = counted.offsets.map_or(batch.base_offset(), |(first, _)| first);
+                        counted.offsets = Some((first, batch.last_offset()));
+                        is_complete = batch.is_control() && ends_with_footer(&bytes);
+                        counted.batches += 1;
+                        counted.records += u64::try_from(batch.count()).unwrap_or(0);
+                    }
+                }
+            }
+        }
+    }
+    if !is_complete && damages.is_empty() {
+        let reason = "the snapshot has no footer".to_owned();
+        damages.push((path.to_owned(), Damage { position: file.len(), reason }));
+    }
+    damages.extend(undecodable(disk, path)?);
+    Ok((counted, damages))
+}
+
+fn ends_with_footer(control_batch: &Bytes) -> bool {
+    let last = Records::new(control_batch).ok().and_then(|records| records.map_while(Result::ok).last());
+    last.is_some_and(|it| control_record_type(it.key.as_deref()) == Ok(Some(ControlRecordType::SnapshotFooter)))
+}
+
+/// Records of the metadata that no version of ours knows.
+fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Damage)>> {
+    let mut damages = Vec::new();
+    let mut file = BatchFile::open(disk, path)?;
+    while let Some(found) = file.next_found()? {
+        let Found::Batch { position, bytes } = found else { continue };
+        let intact = BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid() && !batch.is_control());
+        let Some(records) = intact.then(|| Records::new(&bytes).ok()).flatten() else { continue };
+        for record in records {
+            let wrong = match record {
+                Err(error) => Some(error.to_string()),
+                Ok(record) => {
+                    let value = record.value.unwrap_or_default();
+                    let decoded = records::metadata::decode(value);
+                    decoded.err().map(|error| format!("the record at offset {} cannot be read: {error}", record.offset))
+                }
+            };
+            damages.extend(wrong.map(|reason| (path.to_owned(), Damage { position, reason })));
+        }
+    }
+    Ok(damages)
+}

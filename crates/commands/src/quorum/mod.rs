@@ -1,0 +1,108 @@
+//! `vltava quorum` and its subcommand `describe`.
+
+pub mod voters;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash, time};
+use vltava_client::{Admin, QuorumDescription, QuorumReplica};
+
+/// Inspect the KRaft controller quorum and change its voters.
+#[derive(Debug, Args)]
+pub struct Quorum {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Describe(Describe),
+    Add(voters::Add),
+    Remove(voters::Remove),
+}
+
+/// Show the leader, voters and observers, and their replication progress.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava quorum describe
+  vltava quorum describe --bootstrap-controller localhost:9093 --json")]
+struct Describe {}
+
+impl Quorum {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        match &self.verb {
+            Verb::Describe(describe) => describe.run(&self.connect),
+            Verb::Add(add) => self.connect.run(async |admin| add.run(&admin).await),
+            Verb::Remove(remove) => self.connect.run(async |admin| remove.run(&admin).await),
+        }
+    }
+}
+
+impl Describe {
+    fn run(&self, connect: &Connect) -> Result<ExitCode, Failure> {
+        connect.run(async |admin: Admin| {
+            let quorum = admin.describe_quorum().await?;
+            let mut report = Report::new();
+            tell(&mut report, &quorum);
+            report.set("leader", quorum.leader);
+            report.set("leader_epoch", quorum.leader_epoch);
+            report.set("high_watermark", quorum.high_watermark);
+            let end = leader_end(&quorum);
+            report.set("voters", quorum.voters.iter().map(|it| document(it, end)).collect::<Vec<_>>());
+            report.set("observers", quorum.observers.iter().map(|it| document(it, end)).collect::<Vec<_>>());
+            let nodes = quorum.nodes.iter().map(|node| {
+                let listeners = node.listeners.iter();
+                let listeners: Vec<Value> =
+                    listeners.map(|(name, host, port)| json!({ "name": name, "host": host, "port": port })).collect();
+                json!({ "id": node.id, "listeners": listeners })
+            });
+            report.set("nodes", nodes.collect::<Vec<_>>());
+            Ok(report)
+        })
+    }
+}
+
+/// How far the leader's log reaches, against which the others are behind.
+pub fn leader_end(quorum: &QuorumDescription) -> Option<i64> {
+    quorum.voters.iter().find(|it| it.id == quorum.leader).and_then(|leader| leader.log_end_offset)
+}
+
+fn tell(report: &mut Report, quorum: &QuorumDescription) {
+    report.line(format!(
+        "leader {} in epoch {}, committed to offset {}",
+        quorum.leader, quorum.leader_epoch, quorum.high_watermark
+    ));
+    let end = leader_end(quorum);
+    let mut table = Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY"]);
+    let voters = quorum.voters.iter().map(|it| (if it.id == quorum.leader { "leader" } else { "voter" }, it));
+    for (role, it) in voters.chain(quorum.observers.iter().map(|it| ("observer", it))) {
+        table.row([
+            it.id.to_string(),
+            role.to_owned(),
+            dash(it.log_end_offset),
+            dash(lag(it, end)),
+            dash(it.last_fetch_ms.map(time::format)),
+            dash(it.last_caught_up_ms.map(time::format)),
+            it.directory_id.to_string(),
+        ]);
+    }
+    report.table(&table, "nobody");
+}
+
+fn lag(replica: &QuorumReplica, end: Option<i64>) -> Option<i64> {
+    Some(end? - replica.log_end_offset?)
+}
+
+fn document(replica: &QuorumReplica, end: Option<i64>) -> Value {
+    json!({
+        "id": replica.id, "directory_id": replica.directory_id.to_string(), "log_end_offset": replica.log_end_offset,
+        "lag": lag(replica, end), "last_fetch_ms": replica.last_fetch_ms, "last_caught_up_ms": replica.last_caught_up_ms,
+    })
+}

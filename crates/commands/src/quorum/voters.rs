@@ -1,0 +1,164 @@
+//! `vltava quorum add` and `remove`: changes to the voters of a dynamic quorum (KIP-853).
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use config::Settings;
+use health::voters::replacement_steps;
+use metadata::features::KRAFT_VERSION;
+use terminal::config_file::client_properties;
+use terminal::exit::Failure;
+use terminal::meta_properties::MetaProperties;
+use terminal::output::Report;
+use tokio::time::{Instant, sleep};
+use types::{ErrorCode, NodeId, Uuid};
+use vltava_client::{Admin, AdminError, VoterEndpoint};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The leader rejects a new voter with REQUEST_TIMED_OUT for several reasons. Only the message tells them apart.
+const LAGGING: [&str; 2] = ["not caught up", "lagging"];
+const UNREACHABLE: [&str; 2] = ["ApiVersions", "API_VERSIONS"];
+
+/// Make a running controller a voter. Run this on the controller's machine.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava quorum add controller.properties -b one.example:9092")]
+pub(super) struct Add {
+    /// The new controller's configuration file.
+    file: PathBuf,
+}
+
+/// Remove a voter. The quorum rejects this if it needs the voter for its majority.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava quorum remove 3")]
+pub(super) struct Remove {
+    /// The voter's node id.
+    id: NodeId,
+    /// The voter's directory id, which is needed only if several voters have the node id.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    directory_id: Option<Uuid>,
+}
+
+impl Add {
+    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        let (id, directory, endpoints) = controller(&self.file)?;
+        let began = Instant::now();
+        let error = loop {
+            match admin.add_raft_voter(id, directory, &endpoints).await {
+                Ok(()) => return Ok(report("added", id, directory)),
+                Err(error) if mentions(&error, LAGGING) && began.elapsed() < admin.timeout() => {
+                    sleep(RETRY_INTERVAL).await
+                }
+                Err(error) => break error,
+            }
+        };
+        Err(if mentions(&error, LAGGING) {
+            Failure::new(format!(
+                "controller {id} has not caught up with the leader within {:?}: check that `vltava quorum describe` \
+                 lists it as an observer with directory id {directory}, or raise --timeout-ms",
+                admin.timeout()
+            ))
+        } else if mentions(&error, UNREACHABLE) {
+            let addresses: Vec<String> = endpoints.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
+            Failure::new(format!(
+                "controller {id} is unreachable at {}: start it, and check that the leader can connect to it",
+                addresses.join(", ")
+            ))
+        } else if error.code() == Some(ErrorCode::DuplicateVoter)
+            && let Ok(old) = directory_of(admin, id).await
+            && old != directory
+        {
+            let steps = replacement_steps(id);
+            Failure::new(format!("the directory id of voter {id} has changed from {old} to {directory}: {steps}"))
+        } else {
+            explain_rejection(admin, error).await
+        })
+    }
+}
+
+fn mentions(error: &AdminError, phrases: [&str; 2]) -> bool {
+    let AdminError::Refused { code: ErrorCode::RequestTimedOut, message: Some(message) } = error else { return false };
+    phrases.iter().any(|phrase| message.contains(phrase))
+}
+
+/// The voters of a static quorum have no directory id, so the leader may also reject the request as invalid.
+async fn explain_rejection(admin: &Admin, error: AdminError) -> Failure {
+    if matches!(error.code(), Some(ErrorCode::UnsupportedVersion | ErrorCode::InvalidRequest))
+        && let Ok(features) = admin.describe_features(None).await
+        && features.finalized.get(KRAFT_VERSION).is_none_or(|level| *level == 0)
+    {
+        return Failure::new(
+            "the quorum is static: controller.quorum.voters fixes its members; to make it dynamic, run \
+             `vltava features upgrade kraft.version=1`",
+        );
+    }
+    error.into()
+}
+
+impl Remove {
+    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        let directory = match self.directory_id {
+            Some(directory) => directory,
+            None => directory_of(admin, self.id).await?,
+        };
+        match remove_voter(admin, self.id, directory).await {
+            Ok(()) => Ok(report("removed", self.id, directory)),
+            Err(error) => Err(explain_rejection(admin, error).await),
+        }
+    }
+}
+
+/// Removes a voter. A leader that removes itself resigns, so the client may repeat the request after it has taken effect.
+pub(crate) async fn remove_voter(admin: &Admin, id: NodeId, directory: Uuid) -> Result<(), AdminError> {
+    let voters = admin.describe_quorum().await.map(|quorum| quorum.voters).unwrap_or_default();
+    let was_voter = voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory));
+    match admin.remove_raft_voter(id, directory).await {
+        Err(error) if was_voter && error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+async fn directory_of(admin: &Admin, id: NodeId) -> Result<Uuid, Failure> {
+    let voters = admin.describe_quorum().await?.voters;
+    let mut directories = voters.iter().filter(|voter| voter.id == id).map(|voter| voter.directory_id);
+    match (directories.next(), directories.next()) {
+        (Some(directory), None) => Ok(directory),
+        (None, _) => Err(Failure::new(format!("node {id} is not a voter; `vltava quorum describe` lists the voters"))),
+        (Some(_), Some(_)) => Err(Failure::usage(format!("several voters have node id {id}; pass --directory-id"))),
+    }
+}
+
+fn report(action: &str, id: NodeId, directory: Uuid) -> Report {
+    let mut report = Report::new();
+    report.line(format!("{action} voter {id} with directory id {directory}"));
+    report.set("id", id);
+    report.set("directory_id", directory.to_string());
+    report
+}
+
+/// The node id, directory id and endpoints of the controller that a configuration file describes.
+pub fn controller(file: &Path) -> Result<(NodeId, Uuid, Vec<VoterEndpoint>), Failure> {
+    let (settings, _) = Settings::from_properties(&client_properties(file)?).map_err(Failure::all)?;
+    if !settings.is_controller() {
+        return Err(Failure::new(format!("{}: process.roles does not contain controller", file.display())));
+    }
+    let path = settings.metadata_log_dir();
+    let unformatted = || Failure::new(format!("{path} is not formatted: run `vltava format` first"));
+    let meta = MetaProperties::read(Path::new(path))?.ok_or_else(unformatted)?;
+    let directory = meta.get("directory.id").and_then(|id| id.parse().ok());
+    let directory = directory.ok_or_else(|| Failure::new(format!("No directory id found in {path}")))?;
+    let listeners = settings.listeners();
+    let told = match listeners.advertised_controllers.as_slice() {
+        [] => listeners.all.as_slice(),
+        advertised => advertised,
+    };
+    let own = told.iter().filter(|listener| listeners.is_controller(&listener.name));
+    let endpoints = own.map(|listener| VoterEndpoint {
+        name: listener.name.clone(),
+        host: broker::controller_host(&settings, &listener.host),
+        port: listener.port,
+    });
+    Ok((settings.node_id(), directory, endpoints.collect()))
+}

@@ -1,0 +1,71 @@
+//! Which Schema Registry a command uses: `--registry`, or `schema.registry.url` from any source of settings.
+
+use std::time::Duration;
+
+use clap::Args;
+use formats::client::{Client, ClientOptions};
+use terminal::connect::settings::{Settings, URL_KEY};
+use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS};
+use terminal::exit::Failure;
+use terminal::pairs;
+
+/// The registry of a node without a configuration file.
+const LOCAL_URL: &str = "http://localhost:8081";
+/// How long a registry that the user has not named may delay a command.
+const UNNAMED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The flag that names a registry.
+#[derive(Debug, Args)]
+pub(crate) struct Registry {
+    /// The URLs of the Schema Registry, separated by commas [default: http://localhost:8081 for a local cluster].
+    #[arg(long, global = true, value_name = "URL")]
+    registry: Option<String>,
+}
+
+impl Registry {
+    /// The command's settings, with `more` on top.
+    pub(crate) fn settings(&self, connect: &Connect, more: &[(String, String)]) -> Result<Settings, Failure> {
+        let url = self.registry.iter().map(|url| (URL_KEY.to_owned(), url.clone()));
+        connect.settings(&url.chain(more.iter().cloned()).collect::<Vec<_>>())
+    }
+}
+
+/// The registry that the settings name.
+pub(crate) fn named(settings: &Settings) -> Result<Option<Client>, Failure> {
+    pairs::value(&settings.registry, URL_KEY).map(|urls| client(settings, urls)).transpose()
+}
+
+/// The named registry, or else the local one if the cluster is the local one.
+pub(crate) fn required(settings: &Settings) -> Result<Client, Failure> {
+    match named(settings)? {
+        Some(client) => Ok(client),
+        None if is_local(settings) => client(settings, LOCAL_URL),
+        None => Err(Failure::usage(format!(
+            "the Schema Registry of this cluster is not known; give --registry, or set `{URL_KEY}`"
+        ))),
+    }
+}
+
+/// The local cluster's registry, which may not exist. It gets no credentials.
+pub(crate) fn unnamed(settings: &Settings) -> Option<Client> {
+    let mut options = is_local(settings).then(|| ClientOptions::new(LOCAL_URL))?;
+    (options.timeout, options.retries) = (UNNAMED_TIMEOUT, 0);
+    Client::new(options).ok()
+}
+
+fn is_local(settings: &Settings) -> bool {
+    let first = pairs::value(&settings.pairs, "bootstrap.servers").and_then(|servers| servers.split(',').next());
+    matches!(first, Some("localhost:9092" | "127.0.0.1:9092"))
+}
+
+fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
+    let with_scheme = |url: &str| format!("{}{url}", if url.contains("://") { "" } else { "http://" });
+    let urls = urls.split(',').map(str::trim).map(with_scheme).collect::<Vec<_>>().join(",");
+    let default_timeout = DEFAULT_TIMEOUT_MS.to_string();
+    let defaults = [("http.read.timeout.ms", default_timeout.as_str()), ("max.retries", "1")];
+    let given = settings.registry.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let keys = defaults.into_iter().chain(given).chain([(URL_KEY, urls.as_str())]);
+    let mut options = ClientOptions::from_properties(keys).map_err(Failure::usage)?;
+    options.timeout = settings.timeout_ms.map_or(options.timeout, Duration::from_millis);
+    Client::new(options).map_err(Failure::usage)
+}

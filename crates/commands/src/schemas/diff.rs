@@ -1,0 +1,121 @@
+//! `vltava schemas diff`: the changed lines of two schemas, and their compatibility in both directions.
+
+use std::path::Path;
+
+use clap::{Args, ValueEnum};
+use formats::client::{Client, Reference, ResolvedSchema};
+use formats::schema::{Direction, Policy, SchemaType};
+use runtime::Disk;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+use super::{Verdict, file};
+
+/// The unchanged lines that are shown before and after a change.
+const CONTEXT_LINES: usize = 3;
+/// The most pairs of lines that are compared. Beyond that, all lines between the first and last change are replaced.
+const MAX_LINE_PAIRS: usize = 16 << 20;
+
+/// Makes the client. Two files need none.
+type NewClient<'a> = &'a dyn Fn() -> Result<Client, Failure>;
+
+/// Compare two schemas, each in a file or in the registry.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava schemas diff orders-value@1 orders-value@2
+  vltava schemas diff orders-value order.avsc
+  vltava schemas diff old.avsc new.avsc --require backward   needs no registry")]
+pub(super) struct Diff {
+    /// The old schema: an existing file, or SUBJECT[@VERSION].
+    old: String,
+    /// The new schema.
+    new: String,
+    /// The type of the files: avro, protobuf or json [default: from the extension or the content].
+    #[arg(long = "type", value_name = "TYPE")]
+    schema_type: Option<SchemaType>,
+    /// A schema that the files refer to; may be repeated.
+    #[arg(long, value_name = "NAME=SUBJECT[@VERSION]", value_parser = file::reference)]
+    reference: Vec<Reference>,
+    /// Exit with 3 unless the schemas are compatible at this level.
+    #[arg(long, value_name = "LEVEL", ignore_case = true)]
+    require: Option<Level>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Level {
+    Backward,
+    Forward,
+    Full,
+}
+
+impl Diff {
+    pub(super) async fn run(self, client: NewClient<'_>) -> Result<Verdict, Failure> {
+        let old = self.load(&self.old, client).await.map_err(|failure| failure.about(&self.old))?;
+        let new = self.load(&self.new, client).await.map_err(|failure| failure.about(&self.new))?;
+        let (old, new) = (old.schema(), new.schema());
+        let [old_text, new_text] = [old, new].map(|it| file::readable(it.schema_type(), &it.stored_text(false)));
+        let lines = hunks(&edits(&old_text, &new_text));
+        let (mut report, mut has_passed) = (Report::new(), true);
+        lines.iter().for_each(|line| report.line(line));
+        report.line(if lines.is_empty() { "the texts are the same" } else { "" });
+        report.set("lines", lines);
+        for (name, level, direction) in
+            [("backward", Level::Backward, Direction::Backward), ("forward", Level::Forward, Direction::Forward)]
+        {
+            let found = new.check(old, direction, Policy::Strict)?;
+            has_passed &= found.is_empty() || self.require.is_none_or(|it| it != level && it != Level::Full);
+            report.line(format!("{name}: {}", if found.is_empty() { "compatible" } else { "not compatible" }));
+            found.iter().for_each(|difference| report.line(format!("  {difference}")));
+            let differences = found.iter().map(|it| {
+                json!({ "rule": it.rule, "path": it.path, "old": it.old, "new": it.new, "explanation": it.explanation })
+            });
+            report.set(name, json!({ "compatible": found.is_empty(), "differences": differences.collect::<Value>() }));
+        }
+        Ok((report, has_passed))
+    }
+
+    async fn load(&self, name: &str, client: NewClient<'_>) -> Result<ResolvedSchema, Failure> {
+        if name != "-" && !Disk::os().exists(Path::new(name)) {
+            let ((subject, version), client) = (file::subject_and_version(name), client()?);
+            let found = client.version(subject, version, version.is_some()).await;
+            let found = found.map_err(|error| Failure::new(format!("there is no such file, and {error}")))?;
+            return Ok(client.resolve(found.definition, Some(subject)).await?);
+        }
+        let mut definition = file::read(Path::new(name), self.schema_type)?;
+        if self.reference.is_empty() {
+            return Ok(ResolvedSchema::parse(definition.schema_type, &definition.schema)?);
+        }
+        definition.references.clone_from(&self.reference);
+        Ok(client()?.resolve(definition, None).await?)
+    }
+}
+
+fn edits<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
+    formats::text::diff_lines(old, new, MAX_LINE_PAIRS)
+}
+
+/// The changed lines with their context. `...` stands for the lines between two groups.
+fn hunks(edits: &[(char, &str)]) -> Vec<String> {
+    let (mut lines, mut last) = (Vec::new(), None);
+    for (index, (mark, line)) in edits.iter().enumerate() {
+        let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];
+        if near.iter().any(|(mark, _)| *mark != ' ') {
+            lines.extend(last.replace(index).filter(|last| last + 1 < index).map(|_| "...".to_owned()));
+            lines.push(format!("{mark} {line}"));
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_lines_are_shown_with_their_context() {
+        let [old, new] = ["a 1 2 3 4 5 6 7 b", "1 2 3 4 5 6 7 c b"].map(|text| text.replace(' ', "\n"));
+        assert_eq!(hunks(&edits(&old, &new)).join("|"), "- a|  1|  2|  3|...|  5|  6|  7|+ c|  b");
+        assert!(hunks(&edits(&old, &old)).is_empty());
+    }
+}

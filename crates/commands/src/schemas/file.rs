@@ -1,0 +1,96 @@
+//! Schemas in files: their type, their references, and their text for people.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use formats::client::{Definition, Reference};
+use formats::schema::SchemaType;
+use formats::schema::limits::MAX_SCHEMA_BYTES;
+use serde_json::Value;
+use terminal::exit::Failure;
+use terminal::input;
+
+/// A schema file on the command line.
+#[derive(Debug, Args)]
+pub(super) struct SchemaFile {
+    /// The file with the schema; - reads standard input.
+    pub(super) file: PathBuf,
+    /// avro, protobuf or json [default: from the file's extension or content].
+    #[arg(long = "type", value_name = "TYPE")]
+    schema_type: Option<SchemaType>,
+    /// A schema that this one refers to. NAME is an Avro full name, an import path or a $ref; may be repeated.
+    #[arg(long, value_name = "NAME=SUBJECT[@VERSION]", value_parser = reference)]
+    reference: Vec<Reference>,
+    /// Let the registry normalize the schema.
+    #[arg(long)]
+    pub(super) normalize: bool,
+}
+
+impl SchemaFile {
+    pub(super) fn read(&self) -> Result<Definition, Failure> {
+        let mut definition = read(&self.file, self.schema_type)?;
+        definition.references.clone_from(&self.reference);
+        Ok(definition)
+    }
+}
+
+/// The schema in a file, without references.
+pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Definition, Failure> {
+    let is_input = file.as_os_str() == "-";
+    let bytes = if is_input { input::secret_bytes(file)? } else { input::bytes(file, MAX_SCHEMA_BYTES)? };
+    let text = config::text::decode(&bytes).map_err(|error| Failure::new(error).about(file.display()))?;
+    Ok(Definition::new(schema_type.unwrap_or_else(|| detect(file, &text)), text))
+}
+
+fn detect(file: &Path, text: &str) -> SchemaType {
+    match file.extension().and_then(|extension| extension.to_str()) {
+        Some("avsc") => return SchemaType::Avro,
+        Some("proto") => return SchemaType::Protobuf,
+        _ => {}
+    }
+    match serde_json::from_str::<Value>(text) {
+        Ok(Value::String(_) | Value::Array(_)) => SchemaType::Avro,
+        Ok(schema) if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed" | "map")) => SchemaType::Avro,
+        Err(_) if !text.trim_start().starts_with(['{', '[']) => SchemaType::Protobuf,
+        _ => SchemaType::Json,
+    }
+}
+
+pub(super) fn reference(text: &str) -> Result<Reference, String> {
+    let (name, target) = text.split_once('=').ok_or("expected NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
+    let (subject, version) = subject_and_version(target);
+    Ok(Reference { name: name.to_owned(), subject: subject.to_owned(), version: version.unwrap_or(-1) })
+}
+
+/// Splits `SUBJECT@VERSION`. `None` is the latest version.
+pub(super) fn subject_and_version(text: &str) -> (&str, Option<i32>) {
+    match text.rsplit_once('@') {
+        Some((subject, "latest")) => (subject, None),
+        Some((subject, number)) => number.parse().map_or((text, None), |number| (subject, Some(number))),
+        None => (text, None),
+    }
+}
+
+/// The text of a schema as a registry stores it, with one JSON member on each line. Order and digits are kept.
+pub(super) fn readable(schema_type: SchemaType, text: &str) -> String {
+    if schema_type == SchemaType::Protobuf { text.trim().to_owned() } else { formats::text::indent_json(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_type_comes_from_the_extension_or_the_content() {
+        let texts = [r#"{"type":"record"}"#, r#""int""#, r#"{"type":"object"}"#, "{", "message A {}"];
+        let types = texts.map(|text| detect(Path::new("a.json"), text).as_str());
+        assert_eq!(types, ["AVRO", "AVRO", "JSON", "JSON", "PROTOBUF"]);
+        assert_eq!(detect(Path::new("a.avsc"), "{"), SchemaType::Avro);
+    }
+
+    #[test]
+    fn json_is_indented_without_changing_strings_or_order() {
+        let text = readable(SchemaType::Json, r#"{"b":"\",{ ","a":[1.50,{}]}"#);
+        assert_eq!(text, "{\n  \"b\": \"\\\",{ \",\n  \"a\": [\n    1.50,\n    {}\n  ]\n}");
+    }
+}

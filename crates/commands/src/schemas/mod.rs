@@ -1,0 +1,72 @@
+//! `vltava schemas …`: the subjects of a Schema Registry.
+
+mod change;
+pub(crate) mod connection;
+mod diff;
+pub(crate) mod file;
+mod read;
+mod transfer;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use terminal::connect::{Connect, block_on};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+use self::connection::Registry;
+
+/// The exit code of a check that has run and rejects the schema.
+const INCOMPATIBLE: u8 = 3;
+
+/// List, register, check, compare, delete, export and import the schemas of a Schema Registry.
+#[derive(Debug, Args)]
+pub struct Schemas {
+    #[command(flatten)]
+    registry: Registry,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(read::List),
+    Get(read::Get),
+    Register(change::Register),
+    Check(change::Check),
+    Diff(diff::Diff),
+    Config(change::Config),
+    Delete(change::Delete),
+    Export(transfer::Export),
+    Import(transfer::Import),
+}
+
+/// The report of a check, and whether the schema has passed.
+type Verdict = (Report, bool);
+
+impl Schemas {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Schemas { registry, connect, verb } = self;
+        let as_json = connect.json || matches!(verb, Verb::Export(_));
+        let client = || connection::required(&registry.settings(&connect, &[])?);
+        let (report, has_passed) = block_on(async {
+            let report = match verb {
+                Verb::Check(verb) => return verb.run(&client()?).await,
+                Verb::Diff(verb) => return verb.run(&client).await,
+                Verb::List(verb) => verb.run(&client()?).await,
+                Verb::Get(verb) => verb.run(&client()?).await,
+                Verb::Register(verb) => verb.run(&client()?).await,
+                Verb::Config(verb) => verb.run(&client()?).await,
+                Verb::Delete(verb) => verb.run(&client()?).await,
+                Verb::Export(verb) => verb.run(&client()?).await,
+                Verb::Import(verb) => verb.run(&client()?).await,
+            };
+            Ok((report?, true))
+        })?;
+        let code = report.print(as_json)?;
+        Ok(if has_passed { code } else { ExitCode::from(INCOMPATIBLE) })
+    }
+}

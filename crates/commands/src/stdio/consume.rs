@@ -1,0 +1,334 @@
+//! `vltava consume TOPIC…`: records become lines.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use clap::Args;
+use terminal::connect::settings::Settings;
+use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS, block_on_workers, warn_while_unreachable};
+use terminal::exit::Failure;
+use terminal::output::partition_range;
+use terminal::pairs::{self, default, set};
+use terminal::parse;
+use types::{ErrorCode, TopicPartition};
+use vltava_client::{AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
+
+use super::decoding::Decoding;
+use super::produce::PROGRESS;
+use super::reading::{self, Ends};
+use super::template::Template;
+use super::{json, last};
+use crate::schemas::connection::Registry;
+
+/// Consume records from topics.
+#[derive(Debug, Args)]
+#[command(after_help = "Without --follow, the command stops at the current end of each partition. With a group, it
+commits only the offsets of records that it has printed.
+
+Examples:
+  vltava consume orders                                   all existing records
+  vltava consume orders --follow                          new records only
+  vltava consume orders --last 10                         the last 10 records of each partition
+  vltava consume orders --from 2026-01-31T12:00:00 --to 2026-01-31T13:00:00 --json
+  vltava consume orders --partition 0 --from 4711 --count 1
+  vltava consume orders --format '%p:%o %k=%s\\n'
+  vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
+  vltava consume orders --group billing --follow")]
+pub struct Consume {
+    #[command(flatten)]
+    connect: Connect,
+    /// The topics.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Only this partition; may be repeated.
+    #[arg(long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+    /// Where to start: earliest, latest, an offset or a time. A group's committed offsets take precedence.
+    #[arg(long, value_name = "POINT", value_parser = point)]
+    from: Option<Point>,
+    /// Start with the last N records of each partition.
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
+    last: Option<usize>,
+    /// Where to stop: before this offset or time, or at latest.
+    #[arg(long, value_name = "POINT", value_parser = point, conflicts_with = "follow")]
+    to: Option<Point>,
+    /// Exit after this many records.
+    #[arg(short = 'n', long, value_name = "RECORDS")]
+    count: Option<u64>,
+    /// Consume as a member of this group, and commit the offsets of printed records.
+    #[arg(short, long, value_name = "ID")]
+    group: Option<String>,
+    /// Keep waiting for new records. Starts at the latest offset unless --from is given.
+    #[arg(short, long)]
+    follow: bool,
+    /// Use the read_committed isolation level.
+    #[arg(long)]
+    committed: bool,
+    /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %k key, %s value, %h headers, %K
+    /// and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
+    #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
+    format: Option<Template>,
+    #[command(flatten)]
+    registry: Registry,
+    /// Do not decode keys and values that are in the Schema Registry's wire format.
+    #[arg(long)]
+    raw: bool,
+    /// A consumer property; may be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
+    set: Vec<(String, String)>,
+}
+
+/// A place in a partition.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Point {
+    Offset(i64),
+    Spec(OffsetSpec),
+}
+
+/// Numbers are offsets here, unless they are too large to be: then they are milliseconds since 1970.
+fn point(text: &str) -> Result<Point, String> {
+    const FIRST_TIME_MS: i64 = 1_000_000_000_000;
+    match text.parse::<i64>() {
+        Ok(offset) if (0..FIRST_TIME_MS).contains(&offset) => Ok(Point::Offset(offset)),
+        _ => parse::offset_spec(text).map(Point::Spec).map_err(|_| {
+            "expected earliest, latest, an offset, milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
+                .to_owned()
+        }),
+    }
+}
+
+impl Consume {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let template = match &self.format {
+            Some(template) => template.clone(),
+            None => Template::parse("%s\\n").map_err(Failure::new)?,
+        };
+        let as_json = self.connect.json;
+        let (into_file, mut count) = (terminal::output_is_file(), 0_u64);
+        let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
+        let settings = self.registry.settings(&self.connect, &self.set)?;
+        let mut decoding = Decoding::new(&settings, template.prints().map(|it| !self.raw && (it || as_json)))?;
+        let print = async move |record: &ConsumerRecord, output: &mut Vec<u8>| {
+            let parts @ [key, value] = decoding.decode(record).await?;
+            count += 1;
+            if into_file && count.is_multiple_of(PROGRESS) {
+                terminal::progress(&format!("{count} records read"));
+            }
+            match as_json {
+                true => output.extend_from_slice(terminal::json(json::line(record, parts)).as_bytes()),
+                false => template.render(
+                    record,
+                    [key.or(record.key.as_deref()), value.or(record.value.as_deref())],
+                    output,
+                    append,
+                ),
+            }
+            Ok(())
+        };
+        let read = block_on_workers(async {
+            let config = self.config(&settings)?;
+            let consumer = Consumer::new(config.clone())?;
+            if settings.is_patient {
+                warn_while_unreachable(consumer.admin());
+            }
+            let commits = self.group_to_join(&config).is_some();
+            if !commits && config.group_id.is_some() {
+                terminal::warn(
+                    "with --partition, --last or --from, the group in `group.id` is not joined and gets no commits",
+                );
+            }
+            let (consumer, ends) = self.begin(consumer, config).await?;
+            reading::run(consumer, ends, commits, print).await
+        });
+        if into_file {
+            terminal::end_progress();
+        }
+        read.map(|_| ExitCode::SUCCESS)
+    }
+
+    fn config(&self, settings: &Settings) -> Result<ConsumerConfig, Failure> {
+        let mut pairs = settings.pairs.clone();
+        default(&mut pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
+        let reset = match (self.from, self.follow) {
+            (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) if self.last.is_none() => "latest",
+            _ => "earliest",
+        };
+        let flags = [
+            ("default.api.timeout.ms", settings.timeout_ms.map(|ms| ms.to_string())),
+            // Commits name what was printed; nothing else may commit.
+            ("enable.auto.commit", Some("false".to_owned())),
+            ("isolation.level", Some(if self.committed { "read_committed" } else { "read_uncommitted" }.to_owned())),
+            ("group.id", self.group.clone()),
+            ("auto.offset.reset", Some(reset.to_owned())),
+        ];
+        let has = |pairs: &[(String, String)], key: &str| pairs::value(pairs, key).is_some();
+        // `--set` overrides every flag. Other sources count only where no flag was given.
+        let is_overridden = |key: &str| match key {
+            _ if has(&self.set, key) => true,
+            "isolation.level" => !self.committed && has(&settings.pairs, key),
+            // An application's file often has `latest`, with which this command would print nothing.
+            "auto.offset.reset" => self.from.is_none() && has(&self.connect.setting, key),
+            _ => false,
+        };
+        for (key, value) in flags.into_iter().filter(|(key, _)| !is_overridden(key)) {
+            value.iter().for_each(|value| set(&mut pairs, key, value));
+        }
+        let (config, warnings) =
+            ConsumerConfig::from_properties(pairs).map_err(|error| self.connect.explain(&error))?;
+        settings.warn(&warnings);
+        Ok(config)
+    }
+
+    /// The group of `--group`, or that of `group.id` unless the flags exclude a group.
+    fn group_to_join<'a>(&self, config: &'a ConsumerConfig) -> Option<&'a str> {
+        config.group_id.as_deref().filter(|_| self.group.is_some() || !self.selects_records())
+    }
+
+    /// True if a flag chooses the partitions or the offsets, which a group would choose itself.
+    fn selects_records(&self) -> bool {
+        let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
+        !is_an_end || self.last.is_some() || !self.partition.is_empty()
+    }
+
+    /// A consumer at its first record, and where it ends.
+    async fn begin(&self, mut consumer: Consumer, config: ConsumerConfig) -> Result<(Consumer, Ends), Failure> {
+        let partitions = self.partitions(&consumer).await?;
+        let mut ends = Ends { count: self.count, ..Ends::default() };
+        if let Some(group) = self.group_to_join(&config) {
+            if self.selects_records() {
+                let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
+                     allowed, and they apply when it has none. Use `vltava groups reset-offsets` to change its offsets";
+                return Err(Failure::usage(words));
+            }
+            find_coordinator(&consumer, group).await?;
+            consumer.subscribe(self.topics.clone())?;
+        } else if let Some(count) = self.last {
+            consumer.assign(partitions.clone())?;
+            let present = consumer.end_offsets(partitions.clone()).await?;
+            for (partition, start) in last::start_offsets(config, &present, count).await? {
+                consumer.seek(&partition, start)?;
+            }
+            ends.offsets = if self.follow { BTreeMap::new() } else { present };
+        } else {
+            consumer.assign(partitions.clone())?;
+            self.seek(&mut consumer, &partitions).await?;
+        }
+        match self.to {
+            Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
+                // Records need not be in the order of their times: both the first that is too young and the present end count.
+                ends.before_ms = Some(before_ms);
+                ends.at_present_end = true;
+            }
+            Some(Point::Offset(offset)) => {
+                let present = consumer.end_offsets(partitions).await?;
+                ends.offsets = present.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
+            }
+            Some(Point::Spec(_)) | None => ends.at_present_end = !self.follow,
+        }
+        Ok((consumer, ends))
+    }
+
+    /// The partitions of the topics; all must be there.
+    async fn partitions(&self, consumer: &Consumer) -> Result<Vec<TopicPartition>, Failure> {
+        let mut partitions = Vec::new();
+        for (topic, outcome) in consumer.admin().describe_topics(self.topics.clone()).await {
+            let there: Vec<i32> = outcome
+                .map_err(|error| Failure::from(error).about(&topic))?
+                .partitions
+                .iter()
+                .map(|it| it.partition)
+                .collect();
+            if let Some(missing) = self.partition.iter().find(|partition| there.binary_search(partition).is_err()) {
+                let range = partition_range(there.len());
+                return Err(Failure::new(format!("{topic} has no partition {missing}: {range}")));
+            }
+            let chosen = if self.partition.is_empty() { there } else { self.partition.clone() };
+            partitions.extend(chosen.into_iter().map(|partition| TopicPartition::new(topic.as_str(), partition)));
+        }
+        Ok(partitions)
+    }
+
+    /// Goes to `--from`, or to the end of a partition that is shorter: from beyond it the consumer would start over.
+    async fn seek(&self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<(), Failure> {
+        let from = self.offsets(consumer, partitions, self.from).await?;
+        let asked = from.keys().map(|partition| (partition.clone(), OffsetSpec::Latest));
+        let mut highest = 0;
+        for (partition, end) in consumer.admin().list_offsets(asked, IsolationLevel::ReadUncommitted).await {
+            let end = end?.offset.unwrap_or(i64::MAX);
+            highest = highest.max(end);
+            consumer.seek(&partition, from[&partition].min(end))?;
+        }
+        if let Some(Point::Offset(offset)) = self.from
+            && offset > highest
+        {
+            terminal::warn(&format!(
+                "--from {offset} is beyond the highest end offset, {highest}; starting at the end"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Where each partition begins; those that begin at an end are left to the consumer.
+    async fn offsets(
+        &self,
+        consumer: &Consumer,
+        partitions: &[TopicPartition],
+        point: Option<Point>,
+    ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+        let all = || partitions.iter().cloned();
+        Ok(match point {
+            None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)) => BTreeMap::new(),
+            Some(Point::Offset(offset)) => all().map(|partition| (partition, offset)).collect(),
+            Some(Point::Spec(OffsetSpec::Timestamp(ms))) => {
+                let found = consumer.offsets_for_times(all().map(|partition| (partition, ms))).await?;
+                let mut ends = consumer.end_offsets(all()).await?;
+                let place = |(partition, listed): (TopicPartition, Option<vltava_client::ListedOffset>)| {
+                    // Where no record is that young, the end is where the next one will be.
+                    let offset = listed.and_then(|listed| listed.offset).or_else(|| ends.remove(&partition));
+                    (partition, offset.unwrap_or(0))
+                };
+                found.into_iter().map(place).collect()
+            }
+            Some(Point::Spec(spec)) => {
+                let listed =
+                    consumer.admin().list_offsets(all().map(|it| (it, spec)), IsolationLevel::ReadUncommitted).await;
+                let listed = listed.into_iter().map(|(partition, outcome)| Ok((partition, outcome?.offset)));
+                let listed: Result<Vec<_>, Failure> = listed.collect();
+                listed?.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect()
+            }
+        })
+    }
+}
+
+/// Fails if the group has no coordinator within the timeout. A consumer would wait for one forever.
+async fn find_coordinator(consumer: &Consumer, group: &str) -> Result<(), Failure> {
+    let Err(AdminError::TimedOut { after, last, .. }) = consumer.admin().list_group_offsets(group, Some(&[])).await
+    else {
+        return Ok(());
+    };
+    let advice = match last.as_ref().and_then(|error| error.code()) {
+        Some(ErrorCode::CoordinatorNotAvailable) => {
+            ". The topic __consumer_offsets has no leader or cannot be created: check that the cluster has at least \
+             `offsets.topic.replication.factor` brokers"
+        }
+        _ => "",
+    };
+    let cause = last.map(|error| format!(" ({error})")).unwrap_or_default();
+    let message = format!("the coordinator of the group {group} was not available within {after:?}{cause}{advice}");
+    Err(Failure::new(terminal::visible(&message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn points_are_offsets_words_and_times() {
+        assert_eq!(point("7"), Ok(Point::Offset(7)));
+        assert_eq!(point("latest"), Ok(Point::Spec(OffsetSpec::Latest)));
+        assert_eq!(point("1700000000000"), Ok(Point::Spec(OffsetSpec::Timestamp(1_700_000_000_000))));
+        assert_eq!(point("1970-01-02"), Ok(Point::Spec(OffsetSpec::Timestamp(86_400_000))));
+        assert!(point("soon").is_err() && point("-1").is_err());
+    }
+}

@@ -1,0 +1,88 @@
+//! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
+
+use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
+use formats::{Decoder, Error};
+use terminal::connect::settings::Settings;
+use terminal::exit::Failure;
+use vltava_client::ConsumerRecord;
+
+use crate::schemas::connection;
+
+/// The names of the two parts of a record, in the order of every pair in this module.
+pub(super) const PARTS: [&str; 2] = ["key", "value"];
+/// The headers that can hold the schema's GUID.
+pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
+
+/// What became of a key or a value.
+#[derive(Debug, Default)]
+pub(super) struct Decoded {
+    /// The schema if the part was decoded, or why that failed. `None` if it is not in the wire format.
+    pub(super) outcome: Option<Result<SchemaId, Error>>,
+    pub(super) json: Vec<u8>,
+}
+
+impl Decoded {
+    /// The JSON text, or else the record's own bytes.
+    pub(super) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        if let Some(Ok(_)) = self.outcome { Some(&self.json) } else { raw }
+    }
+}
+
+pub(super) struct Decoding {
+    decoder: Option<Decoder>,
+    /// Whether the user has named the registry. One that was only guessed may be absent or belong to other data.
+    is_named: bool,
+    /// Whether the key and the value are printed.
+    wanted: [bool; 2],
+    parts: [Decoded; 2],
+}
+
+impl Decoding {
+    pub(super) fn new(settings: &Settings, wanted: [bool; 2]) -> Result<Decoding, Failure> {
+        let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
+        let is_named = named.is_some();
+        let client = named.or_else(|| terminal::is_displayed().then(|| connection::unnamed(settings))?);
+        Ok(Decoding { decoder: client.map(Decoder::new), is_named, wanted, parts: Default::default() })
+    }
+
+    /// Decodes the key and the value. A bad record gets a warning; only a failure of the registry is an error.
+    pub(super) async fn decode(&mut self, record: &ConsumerRecord) -> Result<&[Decoded; 2], Failure> {
+        for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
+            let part = &mut self.parts[index];
+            part.outcome = None;
+            let (Some(decoder), Some(bytes), true) = (&self.decoder, bytes, self.wanted[index]) else { continue };
+            let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
+            let header = header.and_then(|header| header.value.as_deref());
+            if !seems_framed(bytes, header) {
+                continue;
+            }
+            part.json.clear();
+            let opened = decoder.open(bytes, header).await;
+            let place = || {
+                let (topic, partition) = (&record.partition.topic, record.partition.partition);
+                format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
+            };
+            match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload.id)) {
+                Ok(id) => part.outcome = Some(Ok(id)),
+                Err(Error::UnknownSchema(_)) if !self.is_named => {}
+                Err(error) if is_failure_of_registry(&error) && self.is_named => {
+                    return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));
+                }
+                Err(error) if is_failure_of_registry(&error) => self.decoder = None,
+                Err(error) => {
+                    terminal::warn(&terminal::visible(&format!("{} is printed undecoded: {error}", place())));
+                    part.outcome = Some(Err(error));
+                }
+            }
+        }
+        Ok(&self.parts)
+    }
+}
+
+/// Other errors are about one record: a missing reference of its schema has the code 40401 or 40402.
+fn is_failure_of_registry(error: &Error) -> bool {
+    match error {
+        Error::Registry { code, .. } => !matches!(code, 40401 | 40402),
+        _ => error.is_retriable(),
+    }
+}

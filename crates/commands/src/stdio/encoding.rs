@@ -1,0 +1,98 @@
+//! Encodes JSON keys and values in the Schema Registry's wire format, for `vltava produce`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use formats::client::ResolvedSchema;
+use formats::schema::SchemaType;
+use formats::{Codec, Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
+use terminal::connect::settings::Settings;
+use terminal::exit::Failure;
+
+use super::decoding::{ID_HEADERS, PARTS};
+use super::line_format::Outgoing;
+use crate::schemas::{connection, file};
+
+/// The flags that select schemas.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Schemas")]
+pub(super) struct SchemaFlags {
+    /// Values are JSON; encode them with the latest schema of this subject.
+    #[arg(long)]
+    subject: Option<String>,
+    /// Values are JSON; register the schema in this file under TOPIC-value or --subject, and encode them with it.
+    #[arg(long, value_name = "FILE")]
+    schema: Option<PathBuf>,
+    /// The Protobuf message of the values [default: the first of the schema].
+    #[arg(long, value_name = "NAME")]
+    message: Option<String>,
+    /// The same as --subject, for keys.
+    #[arg(long, value_name = "SUBJECT")]
+    key_subject: Option<String>,
+    /// The same as --schema, for keys. The default subject is TOPIC-key.
+    #[arg(long, value_name = "FILE")]
+    key_schema: Option<PathBuf>,
+    /// The same as --message, for keys.
+    #[arg(long, value_name = "NAME")]
+    key_message: Option<String>,
+    /// The type of the schema files: avro, protobuf or json [default: from the extension or the content].
+    #[arg(long, value_name = "TYPE")]
+    schema_type: Option<SchemaType>,
+}
+
+/// The writers of the key and the value.
+pub(super) struct Encoding([Option<Writer>; 2]);
+
+impl SchemaFlags {
+    /// Registers or fetches the schemas.
+    pub(super) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
+        let parts =
+            [(&self.key_subject, &self.key_schema, &self.key_message), (&self.subject, &self.schema, &self.message)];
+        let mut writers = [None, None];
+        for (index, (subject, file, message)) in parts.into_iter().enumerate() {
+            let schema = match (file, subject, message) {
+                (Some(file), ..) => Some(self.read(file, message.as_deref()).map_err(|it| it.about(file.display()))?),
+                (None, Some(_), _) => None,
+                (None, None, Some(_)) => return Err(Failure::usage("a message name needs a subject or a schema file")),
+                (None, None, None) => continue,
+            };
+            let mut options = EncoderOptions::default();
+            options.is_key = index == 0;
+            options.subject = subject.clone().map_or(SubjectStrategy::Topic, SubjectStrategy::Fixed);
+            options.selection = if schema.is_some() { Selection::AutoRegister } else { Selection::Latest };
+            options.message.clone_from(message);
+            let encoder = Encoder::new(connection::required(settings)?, options);
+            writers[index] = Some(encoder.fetch(topic, schema.as_ref()).await?);
+        }
+        Ok(Encoding(writers))
+    }
+
+    /// Checks the schema and the message before anything is registered.
+    fn read(&self, path: &std::path::Path, message: Option<&str>) -> Result<ResolvedSchema, Failure> {
+        let definition = file::read(path, self.schema_type)?;
+        let schema = ResolvedSchema::parse(definition.schema_type, &definition.schema)?;
+        Codec::new(schema.schema(), message)?;
+        Ok(schema)
+    }
+}
+
+impl Encoding {
+    /// Whether the key and the value are encoded.
+    pub(super) fn parts(&self) -> [bool; 2] {
+        self.0.each_ref().map(Option::is_some)
+    }
+
+    /// Replaces JSON text with its encoding. A null stays a null.
+    pub(super) fn apply(&self, mut record: Outgoing) -> Result<Outgoing, String> {
+        for (index, part) in [&mut record.key, &mut record.value].into_iter().enumerate() {
+            let (Some(writer), Some(bytes)) = (&self.0[index], part) else { continue };
+            let json = str::from_utf8(bytes).map_err(|_| format!("the {} is not UTF-8", PARTS[index]))?;
+            let mut encoded = Vec::new();
+            writer.encode_json(json, &mut encoded).map_err(|error| format!("{}: {error}", PARTS[index]))?;
+            *bytes = encoded;
+            // Consumers would prefer the header of a copied record to the new prefix.
+            record.headers.retain(|(name, _)| name != ID_HEADERS[index]);
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,144 @@
+//! Finds where the last N records of each partition start (`vltava consume --last`).
+//!
+//! Subtracting N from the end offset is not enough: transaction markers, aborted transactions and compaction leave
+//! offsets without a record. So the search reads backwards in growing windows until it has found N records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use terminal::exit::Failure;
+use tokio::time::Instant;
+use types::{Offset, TopicPartition};
+use vltava_client::{Consumer, ConsumerConfig};
+
+/// How long a poll, and a fetch at the end of a partition, may wait.
+const WAIT: Duration = Duration::from_millis(10);
+/// Each window is this many times as long as the one after it.
+const GROWTH: i64 = 4;
+
+/// The search in one partition.
+struct Search {
+    log_start: Offset,
+    /// The offsets that are read in this round.
+    window: std::ops::Range<Offset>,
+    /// The number of records that are still to be found.
+    missing: usize,
+    /// The offsets of the last records in the window, at most `missing` of them.
+    found: VecDeque<Offset>,
+}
+
+impl Search {
+    fn new(log_start: Offset, end: Offset, count: usize) -> Search {
+        let start = end.saturating_sub(i64::try_from(count).unwrap_or(i64::MAX)).max(log_start).min(end);
+        Search { log_start, window: start..end, missing: count, found: VecDeque::new() }
+    }
+
+    /// True if the window holds the whole rest of the log and cannot hold too many records.
+    fn needs_no_reading(&self) -> bool {
+        let length = self.window.end - self.window.start;
+        self.missing == 0 || (self.window.start <= self.log_start && length as u64 <= self.missing as u64)
+    }
+
+    fn note(&mut self, offset: Offset) {
+        if self.window.contains(&offset) {
+            self.found.push_back(offset);
+            if self.found.len() > self.missing {
+                self.found.pop_front();
+            }
+        }
+    }
+
+    /// Returns the result, or moves on to the preceding window.
+    fn end_round(&mut self) -> Option<Offset> {
+        self.missing -= self.found.len();
+        let first = std::mem::take(&mut self.found).front().copied();
+        if self.missing == 0 {
+            return first;
+        }
+        let length = (self.window.end - self.window.start).saturating_mul(GROWTH);
+        self.window = self.window.start.saturating_sub(length).max(self.log_start)..self.window.start;
+        self.window.is_empty().then_some(self.log_start)
+    }
+}
+
+/// The offset of the first of the last `count` records before each of these end offsets.
+pub(super) async fn start_offsets(
+    config: ConsumerConfig,
+    ends: &BTreeMap<TopicPartition, Offset>,
+    count: usize,
+) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
+    let timeout = config.api_timeout;
+    let config = ConsumerConfig { fetch_max_wait: WAIT, ..config.offset_reset(vltava_client::OffsetReset::Earliest) };
+    let mut consumer = Consumer::new(config)?;
+    let (mut starts, mut searches) = (BTreeMap::new(), BTreeMap::new());
+    for (partition, log_start) in consumer.beginning_offsets(ends.keys().cloned()).await? {
+        let search = Search::new(log_start, ends[&partition], count);
+        if search.needs_no_reading() {
+            starts.insert(partition, search.window.start);
+        } else {
+            searches.insert(partition, search);
+        }
+    }
+    while !searches.is_empty() {
+        read_windows(&mut consumer, &mut searches, timeout).await?;
+        searches
+            .retain(|partition, search| search.end_round().map(|it| starts.insert(partition.clone(), it)).is_none());
+    }
+    Ok(starts)
+}
+
+async fn read_windows(
+    consumer: &mut Consumer,
+    searches: &mut BTreeMap<TopicPartition, Search>,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let mut unread: Vec<TopicPartition> = searches.keys().cloned().collect();
+    consumer.assign(unread.clone())?;
+    consumer.resume(&unread)?;
+    searches.iter().try_for_each(|(partition, search)| consumer.seek(partition, search.window.start))?;
+    let (mut positions, mut progressed) = (BTreeMap::new(), Instant::now());
+    while let Some(waiting) = unread.first() {
+        if progressed.elapsed() > timeout {
+            return Err(Failure::new(format!("cannot read {waiting} within {timeout:?}; check that it has a leader")));
+        }
+        for record in &consumer.poll(WAIT).await? {
+            if let Some(search) = searches.get_mut(&record.partition) {
+                search.note(record.offset);
+            }
+        }
+        let before = std::mem::replace(&mut positions, consumer.positions());
+        if positions != before {
+            progressed = Instant::now();
+        }
+        let is_read =
+            |it: &mut TopicPartition| positions.get(it).is_some_and(|at| at.offset >= searches[it].window.end);
+        consumer.pause(&unread.extract_if(.., is_read).collect::<Vec<_>>())?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(records: &[Offset], log: std::ops::Range<Offset>, count: usize) -> Offset {
+        let mut search = Search::new(log.start, log.end, count);
+        if search.needs_no_reading() {
+            return search.window.start;
+        }
+        loop {
+            records.iter().for_each(|offset| search.note(*offset));
+            if let Some(start) = search.end_round() {
+                return start;
+            }
+        }
+    }
+
+    #[test]
+    fn offsets_without_a_record_do_not_count() {
+        let records = [10, 11, 12, 500, 998];
+        let starts = [0, 1, 2, 3, 5, 6, 5_000].map(|count| start(&records, 7..1_000, count));
+        assert_eq!(starts, [1_000, 998, 500, 12, 10, 7, 7]);
+        assert_eq!(start(&[], 4..4, 3), 4);
+    }
+}

@@ -1,0 +1,24 @@
+//! Records from standard input and to standard output: `vltava produce` and `vltava consume`, and what they share with Kafka's
+//! console tools.
+//!
+//! | question | file |
+//! |---|---|
+//! | How does a line become a record? | `line_format.rs` |
+//! | How is a record written as JSON, and read from it? | `json.rs` |
+//! | How are Avro, Protobuf and JSON Schema read and written? | `decoding.rs`, `encoding.rs` |
+//! | How are records sent, and what if one fails? | `sending.rs` |
+//! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | Where do the last N records start? | `last.rs` |
+//! | What do the words of `--format` mean? | `template.rs` |
+
+pub mod consume;
+mod decoding;
+mod encoding;
+mod json;
+mod last;
+pub mod line_format;
+pub mod lines;
+pub mod produce;
+pub mod reading;
+pub mod sending;
+pub mod template;

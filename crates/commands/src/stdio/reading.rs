@@ -1,0 +1,243 @@
+//! Records on their way to standard output: where reading ends, and what is committed.
+//!
+//! ```text
+//! poll ─▶ print into memory ─▶ one write to standard output ─▶ commit what was written ─▶ poll …
+//! ```
+//!
+//! **What is committed has been printed**: a commit names the record after the last one whose bytes standard output took. A reader
+//! that went away, Ctrl-C and a record that cannot be printed leave the offsets where the last whole write was. A partition that
+//! brought nothing keeps, at the end, the place where it was to begin: records that come while nobody reads are not missed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use terminal::exit::Failure;
+use terminal::stop::Stop;
+use tokio::time::Instant;
+use types::TopicPartition;
+use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
+
+/// How long one poll waits.
+const POLL: Duration = Duration::from_millis(200);
+/// A member that has no partitions for so long leaves them to the others of its group.
+const WITHOUT_PARTITIONS: Duration = Duration::from_secs(10);
+
+/// Where reading ends.
+#[derive(Clone, Debug, Default)]
+pub struct Ends {
+    /// After so many records.
+    pub count: Option<u64>,
+    /// Before these offsets; a partition that is not here has no end.
+    pub offsets: BTreeMap<TopicPartition, i64>,
+    /// At the ends that partitions have when they are first read.
+    pub at_present_end: bool,
+    /// Before records of this time or later; a partition ends at the first of them.
+    pub before_ms: Option<i64>,
+    /// When nothing came for so long.
+    pub idle: Option<Duration>,
+}
+
+/// What came of reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// Records that were printed.
+    pub printed: u64,
+    /// Nothing came for longer than was to be waited.
+    pub idle: bool,
+    /// Standard output was closed by its reader, or took nothing more after Ctrl-C.
+    pub unread: bool,
+}
+
+/// Reads and prints until one of the ends or Ctrl-C.
+pub async fn run(
+    mut consumer: Consumer,
+    mut ends: Ends,
+    commits: bool,
+    mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
+) -> Result<Outcome, Failure> {
+    let mut outcome = Outcome { printed: 0, idle: false, unread: false };
+    let mut last = Instant::now();
+    let mut touched = BTreeSet::new();
+    let mut stop = Stop::new()?;
+    let mut has_partitions = Instant::now();
+    let mut uncommitted: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
+    let result = loop {
+        let next = async {
+            if ends.at_present_end {
+                look_for_ends(&consumer, &mut ends).await?;
+            }
+            Ok::<_, Failure>(consumer.poll(POLL).await?)
+        };
+        let records = tokio::select! {
+            biased;
+            () = stop.asked() => break Ok(()),
+            records = next => records,
+        };
+        // What passes by itself the consumer keeps to itself.
+        let records = match records {
+            Ok(records) => records,
+            Err(failure) => break Err(failure),
+        };
+        touched.extend(records.partitions());
+        for record in &records {
+            ends.note(record);
+        }
+        let mut buffer = Vec::new();
+        let mut printed: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
+        let mut result = Ok(());
+        for record in records.iter().filter(|record| !ends.is_beyond(record)) {
+            if ends.count.is_some_and(|count| outcome.printed >= count) {
+                break;
+            }
+            // Printing waits only to fetch a schema.
+            result = tokio::select! {
+                biased;
+                result = print(record, &mut buffer) => result,
+                () = stop.asked() => break,
+            };
+            if result.is_err() {
+                break;
+            }
+            outcome.printed += 1;
+            // The epoch lets the next consumer detect a truncated log or a deposed leader.
+            let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
+            printed.insert(record.partition.clone(), next);
+        }
+        match stop.finish(write(buffer)).await {
+            Some(Ok(is_read)) => outcome.unread = !is_read,
+            Some(Err(error)) => break Err(error.into()),
+            None => outcome.unread = true,
+        }
+        if outcome.unread {
+            break Ok(());
+        }
+        if !printed.is_empty() {
+            last = Instant::now();
+        }
+        let assigned = consumer.assignment();
+        uncommitted.extend(printed);
+        uncommitted.retain(|partition, _| assigned.contains(partition));
+        if commits && !uncommitted.is_empty() {
+            match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
+                Some(Ok(())) => uncommitted.clear(),
+                // Not tried again: it would take back what another member has committed since.
+                Some(Err(CommitError::Fenced(_))) => {
+                    terminal::warn(
+                        "this consumer is no longer a member of the group: the last printed records will be read \
+                         again",
+                    );
+                    uncommitted.clear();
+                }
+                // The next poll tells what is still this member's. That is committed then, and others print the rest again.
+                Some(Err(CommitError::Rebalancing)) => {}
+                Some(Err(error)) => break Err(error.into()),
+                None => {
+                    break Err(Failure::new(
+                        "the offsets of the last printed records were not committed: the cluster did not respond",
+                    ));
+                }
+            }
+        }
+        if result.is_err() {
+            break result;
+        }
+        if ends.idle.is_some_and(|idle| last.elapsed() >= idle) {
+            outcome.idle = true;
+            break Ok(());
+        }
+        if ends.are_reached(&consumer, &assigned, outcome.printed) {
+            break Ok(());
+        }
+        if !assigned.is_empty() || !is_member(&consumer) {
+            has_partitions = Instant::now();
+        }
+        if ends.at_present_end && has_partitions.elapsed() >= WITHOUT_PARTITIONS {
+            terminal::warn("no partitions are assigned to this consumer: other members of the group have them");
+            break Ok(());
+        }
+    };
+    let keeps = commits && result.is_ok();
+    let ended = async {
+        let kept = if keeps { keep_places(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
+        let closed = consumer.close().await;
+        kept.and(closed.map_err(Failure::from))
+    };
+    let ended = stop.finish(ended).await.unwrap_or(Ok(()));
+    result.and(ended).map(|()| outcome)
+}
+
+/// Has the group taken this consumer in?
+fn is_member(consumer: &Consumer) -> bool {
+    consumer.group_metadata().is_some_and(|member| member.generation_id >= 0)
+}
+
+/// Commits where the partitions begin that brought no record, and what could not be committed before.
+async fn keep_places(
+    consumer: &mut Consumer,
+    touched: &BTreeSet<TopicPartition>,
+    uncommitted: BTreeMap<TopicPartition, CommittedOffset>,
+) -> Result<(), Failure> {
+    let mut places = consumer.positions();
+    places.retain(|partition, _| !touched.contains(partition));
+    places.extend(uncommitted);
+    if !places.is_empty() {
+        consumer.commit_offsets(places).await?;
+    }
+    Ok(())
+}
+
+/// The present ends of partitions that have none yet.
+async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Result<(), Failure> {
+    let new: Vec<TopicPartition> =
+        consumer.assignment().into_iter().filter(|partition| !ends.offsets.contains_key(partition)).collect();
+    if !new.is_empty() {
+        ends.offsets.extend(consumer.end_offsets(new).await?);
+    }
+    Ok(())
+}
+
+impl Ends {
+    fn is_beyond(&self, record: &ConsumerRecord) -> bool {
+        self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
+            || self.before_ms.is_some_and(|end| record.timestamp_ms >= end)
+    }
+
+    /// A partition ends at its first record that is too young.
+    fn note(&mut self, record: &ConsumerRecord) {
+        if self.before_ms.is_some_and(|end| record.timestamp_ms >= end) {
+            let end = self.offsets.entry(record.partition.clone()).or_insert(record.offset);
+            *end = (*end).min(record.offset);
+        }
+    }
+
+    fn are_reached(&self, consumer: &Consumer, assigned: &BTreeSet<TopicPartition>, printed: u64) -> bool {
+        if self.count.is_some_and(|count| printed >= count) {
+            return true;
+        }
+        if self.offsets.is_empty() {
+            return false;
+        }
+        let positions = consumer.positions();
+        !assigned.is_empty()
+            && assigned.iter().all(|partition| {
+                let position = positions.get(partition).map(|position| position.offset);
+                self.offsets.get(partition).zip(position).is_some_and(|(end, position)| position >= *end)
+            })
+    }
+}
+
+/// Writes all of it; `false` where nobody reads any more. A full pipe holds up another thread, and not the lock of standard output: heartbeats
+/// go on, and Ctrl-C is heard.
+async fn write(bytes: Vec<u8>) -> io::Result<bool> {
+    if bytes.is_empty() {
+        return Ok(true);
+    }
+    let mut out = io::PipeWriter::from(io::stdout().as_fd().try_clone_to_owned()?);
+    match tokio::task::spawn_blocking(move || out.write_all(&bytes)).await? {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(error),
+    }
+}

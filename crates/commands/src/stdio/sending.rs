@@ -1,0 +1,174 @@
+//! Records on their way: many at a time, and the first that fails ends it. Whatever ends it, what was sent is waited for.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::time::Duration;
+
+use terminal::connect::warn_while_unreachable;
+use terminal::exit::Failure;
+use terminal::output::partition_range;
+use terminal::stop::Stop;
+use tokio::time::timeout;
+use types::ErrorCode;
+use vltava_client::{ConfigResource, Delivery, DescribeConfigs, Producer, ProducerConfig, ProducerRecord};
+
+use super::line_format::Outgoing;
+
+/// Records that have been sent and not been answered yet.
+const UNANSWERED: usize = 10_000;
+/// How long a missing topic or partition may take to appear in the metadata before the user is told.
+const APPEARS_WITHIN: Duration = Duration::from_millis(500);
+
+/// A producer and what it has under way.
+pub struct Sending {
+    producer: Producer,
+    topic: String,
+    pending: VecDeque<Delivery>,
+    written: u64,
+    /// The last known number of partitions; 0 before the first record.
+    partitions: usize,
+    /// True if a missing topic is waited for even when the broker will not create it.
+    is_patient: bool,
+}
+
+impl Sending {
+    /// Sends to this topic.
+    pub fn new(config: ProducerConfig, topic: String, is_patient: bool) -> Result<Sending, Failure> {
+        let producer = Producer::new(config)?;
+        if is_patient {
+            warn_while_unreachable(&producer.admin());
+        }
+        Ok(Sending { producer, topic, pending: VecDeque::new(), written: 0, partitions: 0, is_patient })
+    }
+
+    /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
+    pub async fn send(&mut self, record: &Outgoing, stop: &mut Stop) -> Result<(), Failure> {
+        stop.finish(self.hand_over(record)).await.unwrap_or_else(|| Err(interrupted()))
+    }
+
+    async fn hand_over(&mut self, record: &Outgoing) -> Result<(), Failure> {
+        let is_missing = |count: usize| record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count));
+        if self.partitions == 0 || is_missing(self.partitions).is_some() {
+            self.partitions = self.count_partitions().await?;
+        }
+        let headers: Vec<(&str, Option<&[u8]>)> =
+            record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
+        let sent = ProducerRecord {
+            topic: &self.topic,
+            partition: record.partition,
+            timestamp_ms: record.timestamp_ms,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &headers,
+        };
+        let delivery = match is_missing(self.partitions) {
+            None => self.producer.send(sent).await?,
+            // The producer refreshes its metadata, in case the topic has just grown.
+            Some(number) => match timeout(APPEARS_WITHIN, self.producer.send(sent)).await {
+                Ok(sent) => sent?,
+                Err(_) => return Err(self.no_partition(number)),
+            },
+        };
+        self.pending.push_back(delivery);
+        if self.pending.len() > UNANSWERED {
+            self.settle_oldest().await?;
+        }
+        Ok(())
+    }
+
+    fn no_partition(&self, number: i32) -> Failure {
+        let (topic, range) = (&self.topic, partition_range(self.partitions));
+        Failure::new(format!(
+            "{topic} has no partition {number}: {range}. Omit --partition, or add \
+             --ignore-partitions to ignore the partitions in JSON lines"
+        ))
+    }
+
+    /// Waits for the topic's metadata, and reports early if the topic does not exist.
+    async fn count_partitions(&self) -> Result<usize, Failure> {
+        let mut count = pin!(self.producer.partitions_for(&self.topic));
+        let missing = async {
+            tokio::time::sleep(APPEARS_WITHIN).await;
+            self.is_never_created().await
+        };
+        tokio::select! {
+            biased;
+            count = &mut count => return Ok(count?),
+            true = missing => {}
+        }
+        let topic = &self.topic;
+        let cause = format!("the topic {topic} does not exist, and `auto.create.topics.enable` is off");
+        if !self.is_patient {
+            return Err(Failure::new(format!("{cause}; create it with `vltava topics create {topic}`")));
+        }
+        terminal::warn(&format!("{cause} (still trying)"));
+        Ok(count.await?)
+    }
+
+    /// True if the topic is known to be missing and the brokers are known not to create it.
+    async fn is_never_created(&self) -> bool {
+        let admin = self.producer.admin();
+        let described = admin.describe_topics([self.topic.as_str()]).await;
+        let is_missing = described
+            .values()
+            .any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)));
+        if !is_missing {
+            return false;
+        }
+        let broker = admin.nodes().await.unwrap_or_default().first().map(|node| ConfigResource::broker(node.id));
+        let mut entries =
+            admin.describe_configs(broker, DescribeConfigs::default()).await.into_values().flatten().flatten();
+        entries.any(|entry| entry.name == "auto.create.topics.enable" && entry.value.as_deref() == Some("false"))
+    }
+
+    /// Completes when a record that is under way fails, so that a command that waits for input notices it. It can be
+    /// cancelled at any time.
+    pub async fn failure(&mut self) -> Failure {
+        while let Some(oldest) = self.pending.front_mut() {
+            let outcome = oldest.await;
+            self.pending.pop_front();
+            match outcome {
+                Ok(_) => self.written += 1,
+                Err(error) => return error.into(),
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Waits for everything that is under way, with the same exception.
+    pub async fn settle(&mut self, stop: &mut Stop) -> Result<(), Failure> {
+        stop.finish(self.settle_all()).await.unwrap_or_else(|| Err(interrupted()))
+    }
+
+    async fn settle_all(&mut self) -> Result<(), Failure> {
+        let mut settled = Ok(());
+        while !self.pending.is_empty() {
+            settled = settled.and(self.settle_oldest().await);
+        }
+        settled
+    }
+
+    async fn settle_oldest(&mut self) -> Result<(), Failure> {
+        if let Some(delivery) = self.pending.pop_front() {
+            delivery.await?;
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    /// Ends, after everything under way was written or failed; who has asked to stop waits a moment for that. How many records are known
+    /// to be written, and what became of the others.
+    pub async fn end(mut self, stop: &mut Stop) -> (u64, Result<(), Failure>) {
+        match stop.finish(self.settle_all()).await {
+            Some(settled) => {
+                stop.finish(self.producer.close()).await;
+                (self.written, settled)
+            }
+            None => (self.written, Err(interrupted())),
+        }
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::new("interrupted: the last records sent were not acknowledged, so they may or may not have been written")
+}

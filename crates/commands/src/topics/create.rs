@@ -1,0 +1,94 @@
+//! `vltava topics create NAME…`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use config::Scope;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::parse;
+use types::ErrorCode;
+use vltava_client::{Admin, Execution, NewTopic};
+
+/// Create topics.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava topics create orders
+  vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB
+  vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]
+pub(crate) struct Create {
+    /// Names of the topics.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Number of partitions [default: the broker's num.partitions].
+    #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Replication factor [default: the broker's default.replication.factor].
+    #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// The broker ids of each partition, the preferred leader first.
+    #[arg(long, value_name = "NODE:NODE,…", value_parser = parse::assignment, conflicts_with_all = ["partitions", "replication_factor"])]
+    replica_assignment: Option<BTreeMap<i32, Vec<i32>>>,
+    /// A topic configuration override; may be repeated.
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::setting)]
+    config: Vec<(String, String)>,
+    /// Do not fail if the topic already exists.
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Validate the request without applying it.
+    #[arg(long)]
+    validate_only: bool,
+}
+
+impl Create {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        self.config.iter().for_each(|(key, _)| warn_of_unknown(key));
+        let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
+        let topics = self.topics.iter().map(|name| NewTopic {
+            name: name.clone(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            assignments: self.replica_assignment.clone().unwrap_or_default(),
+            configs: self.config.iter().cloned().collect(),
+        });
+        let (mut report, mut created) = (Report::new(), Vec::new());
+        for (name, outcome) in admin.create_topics(topics, execution).await {
+            match outcome {
+                Ok(topic) => {
+                    let said = if self.validate_only { "would be created" } else { "created" };
+                    let partitions = topic.partitions.map(|count| match count {
+                        1 => ", 1 partition".to_owned(),
+                        count => format!(", {count} partitions"),
+                    });
+                    let factor = topic.replication_factor.map(|factor| format!(", replication factor {factor}"));
+                    report.line(format!(
+                        "{name}: {said}{}{}",
+                        partitions.unwrap_or_default(),
+                        factor.unwrap_or_default()
+                    ));
+                    created.push(json!({
+                        "name": name, "id": topic.id.to_string(), "partitions": topic.partitions,
+                        "replication_factor": topic.replication_factor, "created": !self.validate_only,
+                    }));
+                }
+                Err(error) if self.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    report.line(format!("{name}: already exists"));
+                    created.push(json!({ "name": name, "created": false }));
+                }
+                Err(error) => report.fail("topic", name, &error),
+            }
+        }
+        report.set("topics", Value::Array(created));
+        Ok(report)
+    }
+}
+
+/// A key that no topic has is probably misspelt. The server decides: it may be newer.
+pub(crate) fn warn_of_unknown(key: &str) {
+    if config::find(Scope::Topic, key).is_none()
+        && let Some(nearest) = config::nearest(Scope::Topic, key)
+    {
+        terminal::warn(&format!("unknown topic configuration key {key}: did you mean {nearest}?"));
+    }
+}

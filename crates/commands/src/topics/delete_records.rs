@@ -1,0 +1,79 @@
+//! `vltava topics delete-records TOPIC:PARTITION=OFFSET…`: everything before an offset goes.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use terminal::{input, parse};
+use types::TopicPartition;
+use vltava_client::Admin;
+
+/// Delete the records of partitions before an offset.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava topics delete-records orders:0=1000 orders:1=1200
+  vltava topics delete-records orders:0=-1                    all records
+  vltava topics delete-records --file offsets.json            same format as kafka-delete-records")]
+pub(crate) struct DeleteRecords {
+    /// Partitions, each with the first offset to keep (-1 deletes all records).
+    #[arg(value_name = "TOPIC:PARTITION=OFFSET", value_parser = parse::partition_and_offset, required_unless_present = "file")]
+    partitions: Vec<(TopicPartition, i64)>,
+    /// Partitions and offsets as JSON: {"partitions": [{"topic": "orders", "partition": 0, "offset": 1000}], "version": 1}.
+    #[arg(long, conflicts_with = "partitions")]
+    file: Option<PathBuf>,
+}
+
+impl DeleteRecords {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let before = match &self.file {
+            Some(file) => input::parsed(file, from_json)?,
+            None => self.partitions,
+        };
+        let mut seen = std::collections::BTreeSet::new();
+        if let Some((key, _)) = before.iter().find(|(key, _)| !seen.insert(key.clone())) {
+            return Err(Failure::usage(format!("{key} is listed twice")));
+        }
+        let mut report = Report::new();
+        let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST OFFSET"]);
+        let mut rows = Vec::new();
+        for (key, outcome) in admin.delete_records(before).await {
+            match outcome {
+                Ok(first) => {
+                    table.row([key.topic.to_string(), key.partition.to_string(), first.to_string()]);
+                    rows.push(json!({ "topic": *key.topic, "partition": key.partition, "earliest": first }));
+                }
+                Err(error) => report.fail("partition", key, &error),
+            }
+        }
+        report.table(&table, "nothing was deleted");
+        report.set("partitions", Value::Array(rows));
+        Ok(report)
+    }
+}
+
+/// Partitions and offsets in the form that Kafka's tool reads; each partition once.
+pub fn from_json(bytes: &[u8]) -> Result<Vec<(TopicPartition, i64)>, String> {
+    let document = input::json(bytes)?;
+    if let Some(version) = document.get("version").filter(|version| version.as_i64() != Some(1)) {
+        return Err(format!("version {version} is not supported: use version 1"));
+    }
+    let entries = document.get("partitions").and_then(Value::as_array).ok_or("the list `partitions` is missing")?;
+    let mut before: Vec<(TopicPartition, i64)> = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
+    for entry in entries {
+        let read = || {
+            let topic = entry.get("topic")?.as_str()?;
+            let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
+            Some((TopicPartition::new(topic, partition), entry.get("offset")?.as_i64()?))
+        };
+        let (key, offset) =
+            read().ok_or_else(|| format!("{}: expected a topic, a partition and an offset", input::excerpt(entry)))?;
+        if !seen.insert(key.clone()) {
+            return Err(format!("Offset json file contains duplicate topic partitions: {key}"));
+        }
+        before.push((key, offset));
+    }
+    Ok(before)
+}

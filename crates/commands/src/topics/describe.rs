@@ -1,0 +1,232 @@
+//! `vltava topics describe [NAME…]`: where the partitions are, and which of them are not well.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash, list};
+use types::{ErrorCode, TopicPartition, Uuid};
+use vltava_client::{
+    Admin, AdminError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigs, Each, PartitionDescription,
+    Reassignment, TopicDescription,
+};
+
+use super::named_or_all;
+
+/// Describe topics: partitions, leaders, replicas and configuration.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava topics describe orders
+  vltava topics describe --under-replicated          under-replicated partitions of all topics
+  vltava topics describe orders --json")]
+pub(crate) struct Describe {
+    /// Topic names [default: all topics except internal topics].
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Include internal topics.
+    #[arg(long)]
+    internal: bool,
+    /// Only under-replicated partitions.
+    #[arg(long)]
+    under_replicated: bool,
+    /// Only partitions without a leader.
+    #[arg(long)]
+    unavailable: bool,
+    /// Only partitions whose ISR is smaller than min.insync.replicas.
+    #[arg(long)]
+    under_min_isr: bool,
+    /// Only partitions whose ISR size equals min.insync.replicas.
+    #[arg(long)]
+    at_min_isr: bool,
+}
+
+/// A topic with its settings and the moves of its partitions.
+#[derive(Clone, Debug)]
+pub struct DescribedTopic {
+    /// Its id and partitions.
+    pub topic: TopicDescription,
+    /// Its configuration, with defaults.
+    pub configs: Vec<ConfigEntry>,
+    /// Its reassignments in progress.
+    pub moves: BTreeMap<TopicPartition, Reassignment>,
+}
+
+/// Which partitions are of interest; nothing set means all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unwell {
+    /// The ISR lacks a replica.
+    pub under_replicated: bool,
+    /// There is no leader.
+    pub unavailable: bool,
+    /// The ISR is smaller than `min.insync.replicas`.
+    pub under_min_isr: bool,
+    /// The ISR has exactly `min.insync.replicas` members.
+    pub at_min_isr: bool,
+}
+
+impl Unwell {
+    /// True if any filter is set.
+    pub fn asked(self) -> bool {
+        self.under_replicated || self.unavailable || self.under_min_isr || self.at_min_isr
+    }
+}
+
+impl DescribedTopic {
+    /// Replicas that each partition shall have: those that are being added do not count yet.
+    pub fn replication_factor(&self) -> usize {
+        self.topic.partitions.first().map_or(0, |partition| self.wanted_replicas(partition))
+    }
+
+    /// The move of this partition, if it moves.
+    pub fn moved(&self, partition: &PartitionDescription) -> Option<&Reassignment> {
+        self.moves.get(&TopicPartition::new(self.topic.name.as_str(), partition.partition))
+    }
+
+    fn wanted_replicas(&self, partition: &PartitionDescription) -> usize {
+        let adding = self.moved(partition).map_or(0, |moved| moved.adding.len());
+        partition.replicas.len().saturating_sub(adding)
+    }
+
+    fn min_isr(&self) -> usize {
+        let entry = self.configs.iter().find(|entry| entry.name == "min.insync.replicas");
+        entry.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1)
+    }
+
+    /// Is this partition of interest?
+    pub fn is_chosen(&self, partition: &PartitionDescription, unwell: Unwell) -> bool {
+        let in_sync = partition.isr.len();
+        !unwell.asked()
+            || (unwell.under_replicated && in_sync < self.wanted_replicas(partition))
+            || (unwell.unavailable && partition.leader.is_none())
+            || (unwell.under_min_isr && in_sync < self.min_isr())
+            || (unwell.at_min_isr && in_sync == self.min_isr())
+    }
+
+    /// What was set for this topic alone.
+    pub fn overrides(&self) -> impl Iterator<Item = &ConfigEntry> {
+        self.configs.iter().filter(|entry| entry.source == ConfigSource::DynamicTopic)
+    }
+}
+
+/// Everything about these topics.
+pub async fn gather(admin: &Admin, names: &[String]) -> Result<Each<String, DescribedTopic>, AdminError> {
+    complete(admin, admin.describe_topics(names).await).await
+}
+
+/// Everything about the topic with this id.
+pub async fn gather_by_id(admin: &Admin, id: Uuid) -> Result<Result<DescribedTopic, AdminError>, AdminError> {
+    let described = admin.describe_topics_by_id([id]).await.into_values();
+    let named = described.map(|outcome| match outcome {
+        Ok(topic) => (topic.name.clone(), Ok(topic)),
+        Err(error) => (id.to_string(), Err(error)),
+    });
+    let all = complete(admin, named.collect()).await?;
+    Ok(all.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_topics_by_id"))))
+}
+
+/// Adds settings and moves to descriptions.
+async fn complete(
+    admin: &Admin,
+    described: Each<String, TopicDescription>,
+) -> Result<Each<String, DescribedTopic>, AdminError> {
+    let found = described.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| ConfigResource::topic(name));
+    let mut configs = admin.describe_configs(found, DescribeConfigs::default()).await;
+    let moves = match admin.list_partition_reassignments(None).await {
+        Ok(moves) => moves,
+        // Who may not see the moves may still see the topics.
+        Err(AdminError::Refused {
+            code: ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion,
+            ..
+        }) => BTreeMap::new(),
+        Err(error) => return Err(error),
+    };
+    let all = described.into_iter().map(|(name, outcome)| {
+        let configs = configs.remove(&ConfigResource::topic(name.as_str())).and_then(Result::ok).unwrap_or_default();
+        let moves = moves.range(TopicPartition::new(name.as_str(), 0)..=TopicPartition::new(name.as_str(), i32::MAX));
+        let moves = moves.map(|(key, moved)| (key.clone(), moved.clone())).collect();
+        (name, outcome.map(|topic| DescribedTopic { topic, configs, moves }))
+    });
+    Ok(all.collect())
+}
+
+impl Describe {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let unwell = Unwell {
+            under_replicated: self.under_replicated,
+            unavailable: self.unavailable,
+            under_min_isr: self.under_min_isr,
+            at_min_isr: self.at_min_isr,
+        };
+        let names = named_or_all(admin, &self.topics, self.internal).await?;
+        let (mut report, mut topics) = (Report::new(), Vec::new());
+        for (name, outcome) in gather(admin, &names).await? {
+            match outcome {
+                Ok(described) => {
+                    let chosen: Vec<&PartitionDescription> =
+                        described.topic.partitions.iter().filter(|it| described.is_chosen(it, unwell)).collect();
+                    if unwell.asked() && chosen.is_empty() {
+                        continue;
+                    }
+                    if !topics.is_empty() {
+                        report.line("");
+                    }
+                    tell(&mut report, &described, &chosen);
+                    topics.push(document(&described, &chosen));
+                }
+                Err(error) => report.fail("topic", name, &error),
+            }
+        }
+        if unwell.asked() && topics.is_empty() {
+            report.line("no matching partitions");
+        }
+        report.set("topics", Value::Array(topics));
+        Ok(report)
+    }
+}
+
+fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDescription]) {
+    let topic = &described.topic;
+    report.line(format!(
+        "{}  (id {}, {}, replication factor {})",
+        topic.name,
+        topic.id,
+        terminal::output::counted(topic.partitions.len(), "partition"),
+        described.replication_factor()
+    ));
+    for entry in described.overrides() {
+        report.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
+    }
+    let mut table = Table::new(&["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "OFFLINE", "ELIGIBLE"]);
+    for it in chosen {
+        table.row([
+            it.partition.to_string(),
+            dash(it.leader),
+            list(&it.replicas),
+            list(&it.isr),
+            list(&it.offline),
+            it.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
+        ]);
+    }
+    report.table(&table, "no partitions");
+}
+
+fn document(described: &DescribedTopic, chosen: &[&PartitionDescription]) -> Value {
+    let topic = &described.topic;
+    let partitions: Vec<Value> = chosen
+        .iter()
+        .map(|it| {
+            json!({
+                "partition": it.partition, "leader": it.leader, "replicas": it.replicas, "isr": it.isr,
+                "offline": it.offline, "eligible_leader_replicas": it.eligible_leader_replicas,
+                "last_known_elr": it.last_known_elr,
+            })
+        })
+        .collect();
+    let configs: BTreeMap<&str, Option<&str>> =
+        described.overrides().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();
+    json!({
+        "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal,
+        "replication_factor": described.replication_factor(), "configs": configs, "partitions": partitions,
+    })
+}

@@ -1,0 +1,61 @@
+//! `vltava topics …`: one file per verb.
+
+pub(crate) mod alter;
+pub(crate) mod create;
+pub(crate) mod delete;
+pub mod delete_records;
+pub mod describe;
+pub(crate) mod list;
+pub(crate) mod offsets;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use vltava_client::Admin;
+
+/// Create, list, describe, alter and delete topics; show offsets and delete records.
+#[derive(Debug, Args)]
+pub struct Topics {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Create(create::Create),
+    List(list::List),
+    Describe(describe::Describe),
+    Alter(alter::Alter),
+    Delete(delete::Delete),
+    Offsets(offsets::Offsets),
+    DeleteRecords(delete_records::DeleteRecords),
+}
+
+impl Topics {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Topics { connect, verb } = self;
+        connect.run(async |admin| match verb {
+            Verb::Create(verb) => verb.run(&admin).await,
+            Verb::List(verb) => verb.run(&admin).await,
+            Verb::Describe(verb) => verb.run(&admin).await,
+            Verb::Alter(verb) => verb.run(&admin).await,
+            Verb::Delete(verb) => verb.run(&admin).await,
+            Verb::Offsets(verb) => verb.run(&admin).await,
+            Verb::DeleteRecords(verb) => verb.run(&admin).await,
+        })
+    }
+}
+
+/// The topics of these names, or without names all that there are; internal ones only where they are named or asked for.
+pub(crate) async fn named_or_all(admin: &Admin, names: &[String], internal: bool) -> Result<Vec<String>, Failure> {
+    if !names.is_empty() {
+        return Ok(names.to_vec());
+    }
+    let listed = admin.list_topics().await?.into_iter();
+    Ok(listed.filter(|topic| internal || !topic.is_internal).map(|topic| topic.name).collect())
+}

@@ -1,0 +1,118 @@
+//! `vltava topics offsets [TOPIC[:PARTITION,…]]…`: how far partitions reach.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash, time};
+use terminal::parse;
+use types::TopicPartition;
+use vltava_client::{Admin, IsolationLevel, OffsetSpec};
+
+use super::named_or_all;
+
+/// Show partition offsets: earliest, latest or by timestamp.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava topics offsets orders                              first and next offset of each partition
+  vltava topics offsets orders:0,1 --at max-timestamp
+  vltava topics offsets orders --at 2026-01-31T12:00:00     the first record at or after this time")]
+pub(crate) struct Offsets {
+    /// Topics, each with an optional list of partitions [default: all topics except internal topics].
+    #[arg(value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
+    topics: Vec<(String, Option<Vec<i32>>)>,
+    /// Which offset: earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, or a time.
+    #[arg(long, value_name = "POINT", value_parser = parse::offset_spec)]
+    at: Option<OffsetSpec>,
+    /// Use the read_committed isolation level.
+    #[arg(long)]
+    committed: bool,
+}
+
+impl Offsets {
+    pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut report = Report::new();
+        let partitions = self.partitions(admin, &mut report).await?;
+        match self.at {
+            Some(spec) => self.one(admin, partitions, spec, &mut report).await,
+            None => self.both_ends(admin, partitions, &mut report).await,
+        }
+        Ok(report)
+    }
+
+    async fn partitions(&self, admin: &Admin, report: &mut Report) -> Result<Vec<TopicPartition>, Failure> {
+        let names: Vec<String> = self.topics.iter().map(|(name, _)| name.clone()).collect();
+        let names = named_or_all(admin, &names, false).await?;
+        let mut selections: BTreeMap<&str, Vec<&Option<Vec<i32>>>> = BTreeMap::new();
+        self.topics.iter().for_each(|(topic, numbers)| selections.entry(topic).or_default().push(numbers));
+        let mut partitions = Vec::new();
+        for (name, outcome) in admin.describe_topics(names).await {
+            let asked = selections.remove(name.as_str()).unwrap_or_default();
+            match outcome {
+                Ok(topic) => {
+                    let all = topic.partitions.iter().map(|it| it.partition);
+                    let chosen: Vec<i32> = match asked.iter().all(|some| some.is_some()) && !asked.is_empty() {
+                        true => asked.into_iter().flat_map(|some| some.clone().unwrap_or_default()).collect(),
+                        false => all.collect(),
+                    };
+                    partitions.extend(chosen.into_iter().map(|it| TopicPartition::new(name.as_str(), it)));
+                }
+                Err(error) => report.fail("topic", name, &error),
+            }
+        }
+        Ok(partitions)
+    }
+
+    fn isolation(&self) -> IsolationLevel {
+        if self.committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+    }
+
+    async fn one(&self, admin: &Admin, partitions: Vec<TopicPartition>, spec: OffsetSpec, report: &mut Report) {
+        let asked = partitions.into_iter().map(|partition| (partition, spec));
+        let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "TIME"]);
+        let mut rows = Vec::new();
+        for (key, outcome) in admin.list_offsets(asked, self.isolation()).await {
+            match outcome {
+                Ok(it) => {
+                    let at = it.timestamp_ms.map(time::format);
+                    table.row([key.topic.to_string(), key.partition.to_string(), dash(it.offset), dash(at)]);
+                    rows.push(json!({
+                        "topic": *key.topic, "partition": key.partition, "offset": it.offset,
+                        "timestamp_ms": it.timestamp_ms, "leader_epoch": it.leader_epoch,
+                    }));
+                }
+                Err(error) => report.fail("partition", key, &error),
+            }
+        }
+        report.table(&table, "no partitions");
+        report.set("offsets", Value::Array(rows));
+    }
+
+    async fn both_ends(&self, admin: &Admin, partitions: Vec<TopicPartition>, report: &mut Report) {
+        let ask = |spec| {
+            let asked = partitions.iter().map(move |partition| (partition.clone(), spec));
+            admin.list_offsets(asked, self.isolation())
+        };
+        let (mut first, next) = (ask(OffsetSpec::Earliest).await, ask(OffsetSpec::Latest).await);
+        let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST", "NEXT", "RECORDS"]);
+        let mut rows = Vec::new();
+        for (key, next) in next {
+            let Some(first) = first.remove(&key) else { continue };
+            match first.and_then(|first| Ok((first.offset, next?.offset))) {
+                Ok((first, next)) => {
+                    // What compaction and control records leave out is not known here.
+                    let between = first.zip(next).map(|(first, next)| next - first);
+                    let place = [key.topic.to_string(), key.partition.to_string()];
+                    table.row(place.into_iter().chain([dash(first), dash(next), dash(between)]));
+                    rows.push(json!({
+                        "topic": *key.topic, "partition": key.partition, "earliest": first, "latest": next,
+                    }));
+                }
+                Err(error) => report.fail("partition", key, &error),
+            }
+        }
+        report.table(&table, "no partitions");
+        report.set("offsets", Value::Array(rows));
+    }
+}

@@ -1,0 +1,279 @@
+//! `vltava transactions list|describe|abort|find-hanging`.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, ValueEnum};
+use runtime::Clock;
+use serde_json::{Value, json};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash, time};
+use terminal::parse;
+use types::{ErrorCode, TopicPartition};
+use vltava_client::{AbortTransaction, Admin, AdminError, OpenTransaction, TransactionFilter};
+
+use crate::groups::partitions_of;
+use crate::topics;
+
+/// Inspect and abort transactions.
+#[derive(Debug, Args)]
+pub struct Transactions {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(List),
+    Describe(Describe),
+    Abort(Abort),
+    FindHanging(FindHanging),
+}
+
+/// List transactional ids and their states.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava transactions list
+  vltava transactions list --state Ongoing --longer-than-ms 60000")]
+struct List {
+    /// Only transactions in this state; may be repeated.
+    #[arg(long, value_name = "STATE", ignore_case = true)]
+    state: Vec<State>,
+    /// Only transactions of this producer id; may be repeated.
+    #[arg(long, value_name = "ID")]
+    producer_id: Vec<i64>,
+    /// Only transactions that have been open for longer than this.
+    #[arg(long, value_name = "MS")]
+    longer_than_ms: Option<i64>,
+    /// Only ids that match this regular expression.
+    #[arg(long, value_name = "REGEX")]
+    id_pattern: Option<String>,
+}
+
+/// Transaction states, with Kafka's names.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "PascalCase")]
+enum State {
+    Empty,
+    Ongoing,
+    PrepareCommit,
+    PrepareAbort,
+    CompleteCommit,
+    CompleteAbort,
+    Dead,
+    PrepareEpochFence,
+}
+
+/// Describe transactional ids.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava transactions describe payments-1")]
+struct Describe {
+    /// Transactional ids.
+    #[arg(required = true, value_name = "TRANSACTIONAL_ID")]
+    ids: Vec<String>,
+}
+
+/// Abort a transaction in one partition, bypassing its coordinator.
+#[derive(Debug, Args)]
+#[command(after_help = "Use this only for transactions that `vltava transactions find-hanging` reports.
+Aborting a live transaction loses records.
+
+Examples:
+  vltava transactions abort orders:0 --start-offset 4711
+  vltava transactions abort orders:0 --producer-id 12 --producer-epoch 3 --coordinator-epoch 5")]
+struct Abort {
+    /// The partition.
+    #[arg(value_name = "TOPIC:PARTITION", value_parser = parse::partition)]
+    partition: TopicPartition,
+    /// The transaction's first offset in the partition; it is used to look up the producer.
+    #[arg(long, value_name = "OFFSET", required_unless_present = "producer_id")]
+    start_offset: Option<i64>,
+    /// The producer id.
+    #[arg(long, value_name = "ID", conflicts_with = "start_offset", requires = "producer_epoch")]
+    producer_id: Option<i64>,
+    /// The producer's epoch.
+    #[arg(long, value_name = "EPOCH", requires = "producer_id")]
+    producer_epoch: Option<i16>,
+    /// The transaction coordinator's epoch.
+    #[arg(long, value_name = "EPOCH", requires = "producer_id")]
+    coordinator_epoch: Option<i32>,
+}
+
+/// Find hanging transactions.
+#[derive(Debug, Args)]
+#[command(after_help = "A transaction is hanging if it has been open for longer than the maximum timeout
+and no coordinator tracks it.
+
+Examples:
+  vltava transactions find-hanging
+  vltava transactions find-hanging orders --longer-than-ms 900000")]
+struct FindHanging {
+    /// Topics, each with an optional list of partitions [default: all topics].
+    #[arg(value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
+    topics: Vec<(String, Option<Vec<i32>>)>,
+    /// Only transactions that have been open for longer than this.
+    #[arg(long, value_name = "MS", default_value_t = 1_200_000)]
+    longer_than_ms: i64,
+}
+
+impl Transactions {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Transactions { connect, verb } = self;
+        connect.run(async |admin| match verb {
+            Verb::List(verb) => verb.run(&admin).await,
+            Verb::Describe(verb) => verb.run(&admin).await,
+            Verb::Abort(verb) => verb.run(&admin).await,
+            Verb::FindHanging(verb) => verb.run(&admin).await,
+        })
+    }
+}
+
+impl List {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let filter = TransactionFilter {
+            // The names of the variants are Kafka's.
+            states: self.state.iter().map(|state| format!("{state:?}")).collect(),
+            producer_ids: self.producer_id,
+            open_longer_than_ms: self.longer_than_ms,
+            transactional_id_pattern: self.id_pattern,
+        };
+        let listed = admin.list_transactions(&filter).await?;
+        let mut report = Report::new();
+        let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE"]);
+        let mut rows = Vec::new();
+        for it in listed.found {
+            table.row([it.transactional_id.clone(), it.producer_id.to_string(), it.state.clone()]);
+            rows.push(json!({
+                "transactional_id": it.transactional_id, "producer_id": it.producer_id, "state": it.state,
+            }));
+        }
+        report.table(&table, "no transactions");
+        report.set("transactions", Value::Array(rows));
+        listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
+        Ok(report)
+    }
+}
+
+impl Describe {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let (mut report, mut rows) = (Report::new(), Vec::new());
+        for (id, outcome) in admin.describe_transactions(self.ids).await {
+            match outcome {
+                Err(error) => report.fail("transactional id", id, &error),
+                Ok(it) => {
+                    let partitions: Vec<String> = it.partitions.iter().map(ToString::to_string).collect();
+                    report.line(format!("{id}  ({}, coordinator {})", it.state, dash(it.coordinator)));
+                    report.line(format!("  producer    {} in epoch {}", it.producer_id, it.producer_epoch));
+                    report.line(format!("  timeout     {} ms", it.timeout_ms));
+                    report.line(format!("  begun       {}", dash(it.start_time_ms.map(time::format))));
+                    report.line(format!(
+                        "  partitions  {}",
+                        dash(Some(partitions.join(" ")).filter(|it| !it.is_empty()))
+                    ));
+                    let keys = it.partitions.iter();
+                    let keys = keys.map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
+                    rows.push(json!({
+                        "transactional_id": id, "state": it.state, "coordinator": it.coordinator,
+                        "producer_id": it.producer_id, "producer_epoch": it.producer_epoch, "timeout_ms": it.timeout_ms,
+                        "start_time_ms": it.start_time_ms, "partitions": keys.collect::<Vec<_>>(),
+                    }));
+                }
+            }
+        }
+        report.set("transactions", Value::Array(rows));
+        Ok(report)
+    }
+}
+
+/// The transaction that begins at this offset of the partition, as its producer is known there.
+pub async fn beginning_at(
+    admin: &Admin,
+    partition: &TopicPartition,
+    start_offset: i64,
+) -> Result<Option<AbortTransaction>, AdminError> {
+    let producers = admin.describe_producers([partition.clone()]).await.remove(partition);
+    let producers = producers.unwrap_or(Ok(Vec::new()))?;
+    let found = producers.into_iter().find(|it| it.transaction_start_offset == Some(start_offset));
+    Ok(found.map(|it| AbortTransaction {
+        partition: partition.clone(),
+        producer_id: it.producer_id,
+        producer_epoch: i16::try_from(it.producer_epoch).unwrap_or(i16::MAX),
+        // Where there was never a marker, that of the first coordinator.
+        coordinator_epoch: it.coordinator_epoch.unwrap_or(0),
+    }))
+}
+
+impl Abort {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let place = &self.partition;
+        let named = self.producer_id.zip(self.producer_epoch).map(|(producer_id, producer_epoch)| AbortTransaction {
+            partition: place.clone(),
+            producer_id,
+            producer_epoch,
+            coordinator_epoch: self.coordinator_epoch.unwrap_or(-1),
+        });
+        let abort = match (named, self.start_offset) {
+            (Some(named), _) => Some(named),
+            (None, Some(offset)) => beginning_at(admin, place, offset).await?,
+            (None, None) => None,
+        };
+        let Some(abort) = abort else {
+            let offset = dash(self.start_offset);
+            let hint = "`vltava transactions find-hanging` shows the start offsets";
+            return Err(Failure::new(format!("no open transaction starts at offset {offset} of {place}: {hint}")));
+        };
+        let mut report = Report::new();
+        match admin.abort_transaction(&abort).await {
+            Ok(()) => report.line(format!("{place}: aborted the transaction of producer {}", abort.producer_id)),
+            Err(error) => report.fail("partition", place, &error),
+        }
+        report.set("partition", json!({ "topic": *place.topic, "partition": place.partition }));
+        report.set("producer_id", abort.producer_id);
+        Ok(report)
+    }
+}
+
+impl FindHanging {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut report = Report::new();
+        let topics = match self.topics.is_empty() {
+            false => self.topics,
+            true => topics::named_or_all(admin, &[], true).await?.into_iter().map(|name| (name, None)).collect(),
+        };
+        let partitions = partitions_of(admin, &topics, &mut report).await;
+        let now_ms = Clock::system().now_ms();
+        let (hanging, failed) = admin.find_hanging_transactions(partitions, now_ms, self.longer_than_ms).await?;
+        for (key, error) in failed {
+            // A partition that went away while it was looked at has no transactions.
+            if error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
+                report.fail("partition", key, &error);
+            }
+        }
+        let mut table = Table::new(&["TOPIC", "PARTITION", "START OFFSET", "PRODUCER", "EPOCH", "LAST WRITTEN"]);
+        for OpenTransaction { partition, producer } in &hanging {
+            table.row([
+                partition.topic.to_string(),
+                partition.partition.to_string(),
+                dash(producer.transaction_start_offset),
+                producer.producer_id.to_string(),
+                producer.producer_epoch.to_string(),
+                time::format(producer.last_timestamp_ms),
+            ]);
+        }
+        report.table(&table, "no hanging transactions");
+        let rows = hanging.iter().map(|OpenTransaction { partition, producer }| {
+            json!({
+                "topic": *partition.topic, "partition": partition.partition,
+                "start_offset": producer.transaction_start_offset, "producer_id": producer.producer_id,
+                "producer_epoch": producer.producer_epoch, "coordinator_epoch": producer.coordinator_epoch,
+                "last_timestamp_ms": producer.last_timestamp_ms,
+            })
+        });
+        report.set("transactions", rows.collect::<Vec<_>>());
+        Ok(report)
+    }
+}

@@ -1,0 +1,163 @@
+//! `vltava users list|set|delete`: who can log in with a password (SCRAM).
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use terminal::password::Password;
+use vltava_client::{Admin, ScramChange, ScramMechanism};
+
+/// Manage SCRAM users and their credentials.
+#[derive(Debug, Args)]
+pub struct Users {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    List(List),
+    Set(Set),
+    Delete(Delete),
+}
+
+/// List users and their mechanisms.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava users list
+  vltava users list alice --json")]
+struct List {
+    /// Only these users.
+    #[arg(value_name = "USER")]
+    users: Vec<String>,
+}
+
+/// Create a user, or change a user's password.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The password is never passed on the command line. The cluster receives only a salted hash of it.
+
+Examples:
+  vltava users set alice --password-file alice.password
+  PASSWORD=… vltava users set alice --password-env PASSWORD --mechanism SCRAM-SHA-256"
+)]
+struct Set {
+    /// The user.
+    #[arg(value_name = "USER")]
+    user: String,
+    #[command(flatten)]
+    password: Password,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated.
+    #[arg(long, value_name = "MECHANISM", value_parser = mechanism, default_value = "SCRAM-SHA-512")]
+    mechanism: Vec<ScramMechanism>,
+    /// SCRAM iterations, 4096 to 16384. More iterations slow down both password guessing and authentication.
+    #[arg(long, value_name = "NUMBER")]
+    iterations: Option<u32>,
+}
+
+/// Delete a user's credentials.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava users delete alice
+  vltava users delete alice --mechanism SCRAM-SHA-256")]
+struct Delete {
+    /// The user.
+    #[arg(value_name = "USER")]
+    user: String,
+    /// Only the credential for this mechanism; may be repeated [default: all of the user's credentials].
+    #[arg(long, value_name = "MECHANISM", value_parser = mechanism)]
+    mechanism: Vec<ScramMechanism>,
+}
+
+fn mechanism(text: &str) -> Result<ScramMechanism, String> {
+    ScramMechanism::named(&text.to_uppercase()).ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+}
+
+impl Users {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Users { connect, verb } = self;
+        connect.run(async |admin: Admin| match verb {
+            Verb::List(verb) => verb.run(&admin).await,
+            Verb::Set(verb) => verb.run(&admin).await,
+            Verb::Delete(verb) => verb.run(&admin).await,
+        })
+    }
+}
+
+impl List {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let (mut report, mut documents) = (Report::new(), Vec::new());
+        let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
+        for (user, outcome) in admin.describe_scram_credentials(self.users).await? {
+            match outcome {
+                Ok(credentials) => {
+                    for (mechanism, iterations) in &credentials {
+                        table.row([user.clone(), mechanism.name().to_owned(), iterations.to_string()]);
+                    }
+                    let credentials: Vec<Value> = credentials
+                        .into_iter()
+                        .map(|(mechanism, iterations)| json!({ "mechanism": mechanism.name(), "iterations": iterations }))
+                        .collect();
+                    documents.push(json!({ "name": user, "credentials": credentials }));
+                }
+                Err(error) => report.fail("user", user, &error),
+            }
+        }
+        report.table(&table, "no users");
+        report.set("users", documents);
+        Ok(report)
+    }
+}
+
+impl Set {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let password = self.password.read()?;
+        let changes = self.mechanism.iter().map(|&mechanism| {
+            let change = ScramChange::Set { mechanism, password: password.clone(), iterations: self.iterations };
+            (self.user.clone(), change)
+        });
+        alter(admin, changes.collect(), "credentials set").await
+    }
+}
+
+impl Delete {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut mechanisms = self.mechanism;
+        if mechanisms.is_empty() {
+            let known = admin.describe_scram_credentials([self.user.as_str()]).await?;
+            for outcome in known.into_values() {
+                match outcome {
+                    Ok(credentials) => mechanisms.extend(credentials.into_keys()),
+                    Err(error) => {
+                        let mut report = Report::new();
+                        report.fail("user", &self.user, &error);
+                        return Ok(report);
+                    }
+                }
+            }
+        }
+        let changes = mechanisms.into_iter().map(|mechanism| (self.user.clone(), ScramChange::Delete(mechanism)));
+        alter(admin, changes.collect(), "deleted").await
+    }
+}
+
+async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, said: &str) -> Result<Report, Failure> {
+    let (mut report, mut altered) = (Report::new(), Vec::new());
+    for (user, outcome) in admin.alter_scram_credentials(changes).await {
+        match outcome {
+            Ok(()) => {
+                report.line(format!("user {user}: {said}"));
+                altered.push(json!({ "name": user }));
+            }
+            Err(error) => report.fail("user", user, &error),
+        }
+    }
+    report.set("users", altered);
+    Ok(report)
+}

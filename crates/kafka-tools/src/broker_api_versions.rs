@@ -1,0 +1,67 @@
+//! `kafka-broker-api-versions`.
+
+use std::collections::BTreeMap;
+
+use clap::Parser;
+use terminal::exit::Failure;
+use vltava_client::{Node, NodeApiVersions};
+use wire::ApiKey;
+
+use super::arguments::Bootstrap;
+use super::printed::{Printed, message};
+
+/// Show the API versions that each broker supports.
+#[derive(Debug, Parser)]
+pub(crate) struct BrokerApiVersions {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+impl BrokerApiVersions {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let admin = self.bootstrap.connect().admin()?;
+        let nodes = admin.nodes().await?;
+        let mut versions = admin.api_versions().await?;
+        let mut printed = Printed::new();
+        for node in nodes {
+            let title = title(&node);
+            match versions.remove(&node.id) {
+                Some(Ok(spoken)) => printed.line(format!("{title} -> {}", apis(&spoken))),
+                Some(Err(error)) => printed.line(format!("{title} -> ERROR: {}", message(&error))),
+                None => {}
+            }
+        }
+        Ok(printed)
+    }
+}
+
+/// A node as the Java client writes it.
+fn title(node: &Node) -> String {
+    let rack = node.rack.as_deref().unwrap_or("null");
+    format!("{} (id: {} rack: {rack} isFenced: false)", node.address(), node.id)
+}
+
+fn apis(spoken: &NodeApiVersions) -> String {
+    let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
+    let mut lines: BTreeMap<i16, String> =
+        unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
+    for (&api, versions) in &spoken.versions {
+        let range = match (versions.start(), versions.end()) {
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("{first} to {last}"),
+        };
+        let line = match (ApiKey::from_code(api), spoken.usable(api)) {
+            // The broker does not advertise it to Apache Kafka's tool.
+            (Some(key), _) if key.is_vltava_only() => continue,
+            (None, _) => format!("UNKNOWN({api}): {range}"),
+            (Some(key), Some(usable)) => format!("{}({api}): {range} [usable: {usable}]", key.name()),
+            (Some(key), None) if versions.start() > key.versions().end() => {
+                format!("{}({api}): {range} [unusable: node too new]", key.name())
+            }
+            (Some(key), None) => format!("{}({api}): {range} [unusable: node too old]", key.name()),
+        };
+        lines.insert(api, line);
+    }
+    let lines: Vec<String> = lines.into_values().collect();
+    format!("(\n\t{}\n)", lines.join(",\n\t"))
+}

@@ -1,0 +1,89 @@
+//! `kafka-cluster`.
+
+use clap::{Parser, Subcommand};
+use terminal::exit::Failure;
+use types::ErrorCode;
+use vltava_client::Admin;
+
+use super::arguments::EitherBootstrap;
+use super::printed::{Printed, message};
+
+/// Show the cluster id, list endpoints and unregister brokers.
+#[derive(Debug, Parser)]
+pub(crate) struct Cluster {
+    #[command(flatten)]
+    bootstrap: EitherBootstrap,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the cluster's id.
+    ClusterId,
+    /// Unregister a broker.
+    Unregister {
+        /// The broker's id.
+        #[arg(long, short = 'i', value_name = "ID")]
+        id: i32,
+    },
+    /// List the nodes and their endpoints.
+    ListEndpoints {
+        /// Include fenced brokers (registered, but not active).
+        #[arg(long)]
+        include_fenced_brokers: bool,
+    },
+}
+
+impl Cluster {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let admin = self.bootstrap.connect()?.admin()?;
+        let mut printed = Printed::new();
+        match self.verb {
+            Verb::ClusterId => {
+                let id = admin.describe_cluster(false).await?.cluster_id;
+                printed.line(format!("Cluster ID: {id}"));
+            }
+            Verb::Unregister { id } => match admin.unregister_broker(id).await {
+                Ok(()) => printed.line(format!("Broker {id} is no longer registered.")),
+                Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
+                    printed.line("The target cluster does not support the broker unregistration API.");
+                }
+                Err(error) => return Err(Failure::new(message(&error))),
+            },
+            Verb::ListEndpoints { include_fenced_brokers } => {
+                endpoints(&admin, include_fenced_brokers, &mut printed).await?;
+            }
+        }
+        Ok(printed)
+    }
+}
+
+async fn endpoints(admin: &Admin, fenced: bool, printed: &mut Printed) -> Result<(), Failure> {
+    let controllers = admin.is_for_controllers();
+    if controllers && fenced {
+        let words = "The option --include-fenced-brokers is only supported with --bootstrap-server option";
+        return Err(Failure::new(words));
+    }
+    let nodes = admin.describe_cluster(fenced).await?.nodes;
+    let host_width = nodes.iter().map(|it| it.node.host.len()).max().unwrap_or(100);
+    let rack_width = nodes.iter().filter_map(|it| it.node.rack.as_ref()).map(String::len).max().unwrap_or(10);
+    let mut line = |cells: [&str; 6]| {
+        let [id, host, port, rack, state, kind] = cells;
+        // Controllers have no state.
+        let state = if controllers { String::new() } else { format!("{state:<10} ") };
+        printed.line(format!("{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$} {state}{kind:<15}"));
+    };
+    line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
+    for it in &nodes {
+        line([
+            &it.node.id.to_string(),
+            &it.node.host,
+            &it.node.port.to_string(),
+            it.node.rack.as_deref().unwrap_or("null"),
+            if it.is_fenced { "fenced" } else { "unfenced" },
+            if controllers { "controller" } else { "broker" },
+        ]);
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! `kafka-console-consumer`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Parser};
+use commands::stdio::reading::{self, Ends};
+use runtime::Random;
+use terminal::connect::warn_while_unreachable;
+use terminal::exit::Failure;
+use terminal::pairs::{default, properties, set};
+use terminal::{login_file, parse};
+use types::TopicPartition;
+use vltava_client::{Consumer, ConsumerConfig};
+
+use super::arguments::connect;
+use super::formatter::Formatter;
+use super::printed::Printed;
+
+/// Print the records of topics.
+#[derive(Debug, Parser)]
+pub(crate) struct ConsoleConsumer {
+    /// The server to connect to.
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: String,
+    /// The topic.
+    #[arg(long, conflicts_with = "include", required_unless_present = "include")]
+    topic: Option<String>,
+    /// A regular expression that selects the topics.
+    #[arg(long, value_name = "REGEX")]
+    include: Option<String>,
+    /// The partition to consume. Starts at its end unless --offset or --from-beginning is given.
+    #[arg(long, requires = "topic", conflicts_with = "group")]
+    partition: Option<i32>,
+    /// Where to start in the partition: earliest, latest or an offset.
+    #[arg(long, requires = "partition", conflicts_with = "from_beginning", allow_hyphen_values = true)]
+    offset: Option<String>,
+    /// Start at the earliest offset if the group has no committed offset.
+    #[arg(long)]
+    from_beginning: bool,
+    /// The group id [default: a generated unique id].
+    #[arg(long, value_name = "ID")]
+    group: Option<String>,
+    /// Exit after this many records.
+    #[arg(long, value_name = "RECORDS")]
+    max_messages: Option<u64>,
+    /// Exit if no record arrives for this many milliseconds.
+    #[arg(long, value_name = "MS", allow_hyphen_values = true)]
+    timeout_ms: Option<i64>,
+    /// read_uncommitted or read_committed.
+    #[arg(long, value_name = "LEVEL")]
+    isolation_level: Option<String>,
+    /// A file with consumer properties.
+    #[arg(long, value_name = "FILE", alias = "consumer.config")]
+    command_config: Option<PathBuf>,
+    /// A consumer property; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append, alias = "consumer-property")]
+    command_property: Vec<(String, String)>,
+    /// The class name of one of Kafka's message formatters.
+    #[arg(long, value_name = "CLASS", default_value = super::formatter::DEFAULT)]
+    formatter: String,
+    /// A formatter property: print.timestamp, print.key, print.offset, print.epoch, print.partition, print.headers,
+    /// print.value, print.delivery, key.separator, line.separator, headers.separator, null.literal, *.deserializer; may
+    /// be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
+    formatter_property: Vec<(String, String)>,
+    /// A file with formatter properties.
+    #[arg(long, value_name = "FILE")]
+    formatter_config: Option<PathBuf>,
+    /// The class name of one of Kafka's deserializers, for keys.
+    #[arg(long, value_name = "CLASS")]
+    key_deserializer: Option<String>,
+    /// The class name of one of Kafka's deserializers, for values.
+    #[arg(long, value_name = "CLASS")]
+    value_deserializer: Option<String>,
+    /// Skip a record that cannot be formatted instead of exiting.
+    #[arg(long)]
+    skip_message_on_error: bool,
+    /// Report the consumer's shutdown on standard output.
+    #[arg(long)]
+    enable_systest_events: bool,
+}
+
+impl ConsoleConsumer {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let formatter = self.formatter()?.for_standard_output();
+        let config = self.config()?;
+        // What a group reads is committed unless that was turned off; then it is only what was printed.
+        let commits = config.auto_commit && self.partition.is_none();
+        let mut consumer = Consumer::new(ConsumerConfig { auto_commit: false, ..config })?;
+        warn_while_unreachable(consumer.admin());
+        self.begin(&mut consumer)?;
+        let ends = Ends {
+            count: self.max_messages,
+            idle: self.timeout_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis),
+            ..Ends::default()
+        };
+        let skips = self.skip_message_on_error;
+        let outcome = reading::run(consumer, ends, commits, async move |record, output| {
+            let before = output.len();
+            match formatter.print(record, output) {
+                Ok(()) => Ok(()),
+                Err(words) if skips => {
+                    output.truncate(before);
+                    terminal::error(&format!("Error processing message, skipping this message: {words}"));
+                    Ok(())
+                }
+                Err(words) => {
+                    output.truncate(before);
+                    Err(Failure::new(words))
+                }
+            }
+        })
+        .await?;
+        let mut printed = Printed::new();
+        if outcome.idle {
+            printed.error("No record arrived within --timeout-ms");
+        }
+        if outcome.unread {
+            printed.error("Unable to write to standard out, closing consumer.");
+        }
+        printed.error(format!("Processed a total of {} messages", outcome.printed));
+        if self.enable_systest_events {
+            printed.line("shutdown_complete");
+        }
+        Ok(printed)
+    }
+
+    fn begin(&self, consumer: &mut Consumer) -> Result<(), Failure> {
+        let (Some(topic), Some(number)) = (&self.topic, self.partition) else {
+            match (&self.topic, &self.include) {
+                (Some(topic), _) => consumer.subscribe([topic.clone()])?,
+                (None, Some(pattern)) => consumer.subscribe_pattern(pattern)?,
+                (None, None) => return Err(Failure::new("Exactly one of --include/--topic is required.")),
+            }
+            return Ok(());
+        };
+        let partition = TopicPartition::new(topic.as_str(), number);
+        consumer.assign([partition.clone()])?;
+        let word = self.offset.as_deref().map(str::to_ascii_lowercase);
+        match (word.as_deref(), self.from_beginning) {
+            (Some("earliest"), _) | (None, true) => consumer.seek_to_beginning(&[partition])?,
+            (Some("latest"), _) | (None, false) => consumer.seek_to_end(&[partition])?,
+            (Some(text), _) => {
+                let offset = text.parse().ok().filter(|offset: &i64| *offset >= 0).ok_or_else(|| {
+                    Failure::new(format!(
+                        "The provided offset value '{text}' is incorrect. Valid values are 'earliest', 'latest', or a \
+                         non-negative long."
+                    ))
+                })?;
+                consumer.seek(&partition, offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn config(&self) -> Result<ConsumerConfig, Failure> {
+        let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
+        let mut pairs = where_to.pairs()?;
+        for (key, value) in &self.command_property {
+            if key != "bootstrap.servers" {
+                set(&mut pairs, key, value);
+            }
+        }
+        login_file::add_to_client(&mut pairs)?;
+        let given = |pairs: &[(String, String)], key: &str| {
+            pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone())
+        };
+        if let Some(reset) =
+            given(&pairs, "auto.offset.reset").filter(|reset| self.from_beginning && reset != "earliest")
+        {
+            return Err(Failure::new(format!(
+                "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
+            )));
+        }
+        default(&mut pairs, "auto.offset.reset", if self.from_beginning { "earliest" } else { "latest" });
+        if let Some(level) = &self.isolation_level {
+            set(&mut pairs, "isolation.level", level);
+        }
+        pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
+        default(&mut pairs, "client.id", "console-consumer");
+        match (&self.group, given(&pairs, "group.id")) {
+            (Some(group), Some(other)) if *group != other => {
+                return Err(Failure::new(format!(
+                    "The group ids provided in different places (directly using '--group', via '--command-property', or via \
+                     '--command-config') do not match. Detected group ids: '{group}', '{other}'"
+                )));
+            }
+            (Some(group), _) => set(&mut pairs, "group.id", group),
+            (None, Some(_)) => {}
+            (None, None) => {
+                // A group that nobody reads in again: its offsets would only be in the way.
+                set(&mut pairs, "group.id", &format!("console-consumer-{}", Random::system().next_u64() % 100_000));
+                default(&mut pairs, "enable.auto.commit", "false");
+            }
+        }
+        let (config, warnings) = ConsumerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        Ok(config)
+    }
+
+    fn formatter(&self) -> Result<Formatter, Failure> {
+        let mut properties = match &self.formatter_config {
+            Some(file) => properties(file)?,
+            None => Vec::new(),
+        };
+        self.formatter_property.iter().for_each(|(key, value)| set(&mut properties, key, value));
+        let deserializers =
+            [("key.deserializer", &self.key_deserializer), ("value.deserializer", &self.value_deserializer)];
+        for (key, class) in deserializers {
+            class.iter().for_each(|class| set(&mut properties, key, class));
+        }
+        Formatter::new(&self.formatter, &properties).map_err(Failure::new)
+    }
+}

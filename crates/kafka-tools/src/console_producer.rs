@@ -1,0 +1,195 @@
+//! `kafka-console-producer`.
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use clap::{ArgAction, Parser};
+use commands::stdio::line_format::LineFormat;
+use commands::stdio::lines::{self, Source, Unread};
+use commands::stdio::produce::CODECS;
+use commands::stdio::sending::Sending;
+use config::text::Content;
+use terminal::exit::Failure;
+use terminal::pairs::{default, properties, set};
+use terminal::stop::Stop;
+use terminal::{login_file, parse};
+use vltava_client::ProducerConfig;
+
+use super::arguments::connect;
+use super::printed::Printed;
+
+/// Write the lines of standard input to a topic.
+#[derive(Debug, Parser)]
+pub(crate) struct ConsoleProducer {
+    /// The server to connect to.
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: String,
+    /// The topic.
+    #[arg(long)]
+    topic: String,
+    /// A file with producer properties.
+    #[arg(long, value_name = "FILE", alias = "producer.config")]
+    command_config: Option<PathBuf>,
+    /// A producer property; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append, alias = "producer-property")]
+    command_property: Vec<(String, String)>,
+    /// A line reader property: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
+    /// headers.key.separator, ignore.error, null.marker; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
+    reader_property: Vec<(String, String)>,
+    /// A file with line reader properties.
+    #[arg(long, value_name = "FILE")]
+    reader_config: Option<PathBuf>,
+    /// The line reader class. Only org.apache.kafka.tools.LineMessageReader is supported.
+    #[arg(long, value_name = "CLASS", default_value = LINE_READER)]
+    line_reader: String,
+    /// Wait for each record to be acknowledged before sending the next.
+    #[arg(long)]
+    sync: bool,
+    /// The compression codec; gzip if the flag has no value.
+    #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip", value_parser = CODECS)]
+    compression_codec: Option<String>,
+    /// Batch size in bytes.
+    #[arg(long, value_name = "BYTES")]
+    batch_size: Option<String>,
+    /// Batch size in bytes, if --batch-size is not given.
+    #[arg(long, value_name = "BYTES")]
+    max_partition_memory_bytes: Option<String>,
+    /// Maximum number of retries for a batch.
+    #[arg(long, value_name = "TIMES")]
+    message_send_max_retries: Option<String>,
+    /// Delay before a retry, in milliseconds.
+    #[arg(long, value_name = "MS")]
+    retry_backoff_ms: Option<String>,
+    /// How long a batch waits for more records (linger.ms).
+    #[arg(long, value_name = "MS")]
+    timeout: Option<String>,
+    /// The required acks: -1 or all, 0, 1.
+    #[arg(long, value_name = "ACKS", allow_hyphen_values = true)]
+    request_required_acks: Option<String>,
+    /// Request timeout, in milliseconds.
+    #[arg(long, value_name = "MS")]
+    request_timeout_ms: Option<String>,
+    /// Interval between metadata refreshes, in milliseconds.
+    #[arg(long, value_name = "MS")]
+    metadata_expiry_ms: Option<String>,
+    /// How long a send may block for buffer memory or metadata, in milliseconds.
+    #[arg(long, value_name = "MS")]
+    max_block_ms: Option<String>,
+    /// Buffer memory for unsent records, in bytes.
+    #[arg(long, value_name = "BYTES")]
+    max_memory_bytes: Option<String>,
+    /// Size of the socket send buffer.
+    #[arg(long, value_name = "BYTES")]
+    socket_buffer_size: Option<String>,
+}
+
+const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
+/// Kafka's default for a batch to wait.
+const LINGER_MS: &str = "1000";
+
+impl ConsoleProducer {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        if self.line_reader != LINE_READER && self.line_reader != "kafka.tools.ConsoleProducer$LineMessageReader" {
+            return Err(Failure::new(format!(
+                "--line-reader {}: custom Java classes are not supported",
+                self.line_reader
+            )));
+        }
+        let format = self.format()?;
+        let where_to = connect(Some(self.bootstrap_server.clone()), None, self.command_config.clone());
+        let mut pairs = self.pairs(where_to.pairs()?);
+        login_file::add_to_client(&mut pairs)?;
+        let (config, warnings) = ProducerConfig::from_properties(pairs).map_err(|error| where_to.explain(&error))?;
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        let max_request_size = config.max_request_size;
+        let mut sending = Sending::new(config, self.topic.clone(), true)?;
+        let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, max_request_size)?;
+        let mut stop = Stop::new()?;
+        let failed = loop {
+            let line = tokio::select! {
+                biased;
+                () = stop.asked() => break None,
+                line = lines.recv() => line,
+            };
+            let Some(line) = line else { break None };
+            let sent = match line.map(|line| format.record(&line.bytes, line.number)) {
+                Ok(Ok(record)) => sending.send(&record, &mut stop).await,
+                Err(Unread::TooLong(words)) => Err(Failure::new(words)),
+                Ok(Err(words)) | Err(Unread::Failed(words)) => break Some(Failure::new(words)),
+            };
+            // Without --sync a record that cannot be sent does not keep the others from it, as in Kafka's tool.
+            let settled = match (sent, self.sync) {
+                (Ok(()), true) => sending.settle(&mut stop).await,
+                (outcome, _) => outcome,
+            };
+            match settled {
+                Ok(()) => {}
+                Err(failure) if self.sync => break Some(failure),
+                Err(failure) => terminal::error(&failure.to_string()),
+            }
+        };
+        let (_, settled) = sending.end(&mut stop).await;
+        match failed {
+            Some(failure) => Err(failure),
+            None => settled.map(|()| Printed::new()),
+        }
+    }
+
+    fn pairs(&self, mut pairs: Vec<(String, String)>) -> Vec<(String, String)> {
+        for (key, value) in &self.command_property {
+            if key != "bootstrap.servers" {
+                set(&mut pairs, key, value);
+            }
+        }
+        pairs.retain(|(key, value)| !(key == "client.id" && value == "vltava"));
+        default(&mut pairs, "client.id", "console-producer");
+        let batch = self.batch_size.as_ref().or(self.max_partition_memory_bytes.as_ref());
+        let flags = [
+            ("compression.type", self.compression_codec.as_ref()),
+            ("batch.size", batch),
+            ("retries", self.message_send_max_retries.as_ref()),
+            ("retry.backoff.ms", self.retry_backoff_ms.as_ref()),
+            ("linger.ms", self.timeout.as_ref()),
+            ("acks", self.request_required_acks.as_ref()),
+            ("request.timeout.ms", self.request_timeout_ms.as_ref()),
+            ("metadata.max.age.ms", self.metadata_expiry_ms.as_ref()),
+            ("max.block.ms", self.max_block_ms.as_ref()),
+            ("buffer.memory", self.max_memory_bytes.as_ref()),
+            ("send.buffer.bytes", self.socket_buffer_size.as_ref()),
+        ];
+        for (key, value) in flags.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+            // "-1" is the old way to say "all".
+            set(&mut pairs, key, if key == "acks" && value == "-1" { "all" } else { value });
+        }
+        default(&mut pairs, "linger.ms", LINGER_MS);
+        pairs
+    }
+
+    fn format(&self) -> Result<LineFormat, Failure> {
+        let mut properties = match &self.reader_config {
+            Some(file) => properties(file)?,
+            None => Vec::new(),
+        };
+        self.reader_property.iter().for_each(|(key, value)| set(&mut properties, key, value));
+        let mut format = LineFormat::default();
+        for (key, value) in properties {
+            let yes = value.trim().eq_ignore_ascii_case("true");
+            match key.as_str() {
+                "parse.key" => format.key = yes,
+                "key.separator" => format.key_separator = value,
+                "parse.headers" => format.headers = yes,
+                "headers.delimiter" => format.headers_delimiter = value,
+                "headers.separator" => format.headers_separator = value,
+                "headers.key.separator" => format.headers_key_separator = value,
+                "ignore.error" => format.ignore_error = yes,
+                "null.marker" => format.null_marker = Some(value),
+                "topic" => {}
+                other => terminal::warn(&format!("unknown --reader-property {other}")),
+            }
+        }
+        format.check().map_err(Failure::new)?;
+        Ok(format)
+    }
+}

@@ -1,0 +1,43 @@
+//! `kafka-delete-records`.
+
+use std::path::PathBuf;
+
+use clap::Parser;
+use commands::topics::delete_records::from_json;
+use terminal::exit::Failure;
+use terminal::input;
+
+use super::arguments::Bootstrap;
+use super::exceptions::exception;
+use super::java;
+use super::printed::Printed;
+
+/// Delete the records of partitions before an offset.
+#[derive(Debug, Parser)]
+pub(crate) struct DeleteRecords {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// {"partitions": [{"topic": "foo", "partition": 1, "offset": 1}], "version": 1}.
+    #[arg(long, value_name = "FILE")]
+    offset_json_file: PathBuf,
+}
+
+impl DeleteRecords {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let before = input::parsed(&self.offset_json_file, from_json)?;
+        let admin = self.bootstrap.connect().admin()?;
+        let keys = java::partitions(before.iter().map(|(key, _)| key.clone()).collect());
+        let mut printed = Printed::new();
+        printed.line("Executing records delete operation");
+        let mut outcomes = admin.delete_records(before).await;
+        printed.line("Records delete operation completed:");
+        for key in keys {
+            match outcomes.remove(&key) {
+                Some(Ok(first)) => printed.line(format!("partition: {key}\tlow_watermark: {first}")),
+                Some(Err(error)) => printed.line(format!("partition: {key}\terror: {}", exception(&error))),
+                None => {}
+            }
+        }
+        Ok(printed)
+    }
+}

@@ -1,0 +1,392 @@
+//! `kafka-dump-log`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use batch::{BatchView, Records, TimestampType};
+use bytes::Bytes;
+use clap::Parser;
+use commands::log::control_records::control;
+use commands::log::described::Decoder;
+use records::describe::CoordinatorLog;
+use runtime::Disk;
+use storage::inspect::{BatchFile, FileKind, Found, SmallFile, base_offset, read_small};
+use terminal::exit::Failure;
+
+use super::printed::Printed;
+
+/// Print the content of segments, indexes and snapshots.
+#[derive(Debug, Parser)]
+pub(crate) struct DumpLog {
+    /// The files, separated by commas.
+    #[arg(long, value_name = "FILE,…", value_delimiter = ',', required = true)]
+    files: Vec<PathBuf>,
+    /// Also print record keys and values; implies --deep-iteration.
+    #[arg(long)]
+    print_data_log: bool,
+    /// Also print the records in each batch.
+    #[arg(long)]
+    deep_iteration: bool,
+    /// Only run the index sanity check, which finds indexes that would be rebuilt.
+    #[arg(long)]
+    index_sanity_check: bool,
+    /// Only verify that index entries point to batches.
+    #[arg(long)]
+    verify_index_only: bool,
+    /// Has no effect: batches of any size are read.
+    #[arg(long, value_name = "BYTES")]
+    max_message_size: Option<i32>,
+    /// Maximum number of bytes to read.
+    #[arg(long, value_name = "BYTES", default_value_t = i32::MAX)]
+    max_bytes: i32,
+    /// Decode records of __consumer_offsets.
+    #[arg(long)]
+    offsets_decoder: bool,
+    /// Decode records of __transaction_state.
+    #[arg(long)]
+    transaction_log_decoder: bool,
+    /// Decode records of __share_group_state.
+    #[arg(long)]
+    share_group_state_decoder: bool,
+    /// Decode records of the metadata log.
+    #[arg(long)]
+    cluster_metadata_decoder: bool,
+    /// Decode records of __remote_log_metadata.
+    #[arg(long)]
+    remote_log_metadata_decoder: bool,
+    /// Print only the keys and values of records.
+    #[arg(long)]
+    skip_record_metadata: bool,
+    /// Java decoder classes are not supported: keys are printed as text.
+    #[arg(long, value_name = "CLASS", num_args = 0..=1, hide = true)]
+    key_decoder_class: Option<String>,
+    /// Java decoder classes are not supported: values are printed as text.
+    #[arg(long, value_name = "CLASS", num_args = 0..=1, hide = true)]
+    value_decoder_class: Option<String>,
+}
+
+/// What does not fit, by file, for the end of the output.
+#[derive(Default)]
+struct Mismatches {
+    index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    time_index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    time_offset: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+    not_consecutive: BTreeMap<PathBuf, Vec<(i64, i64)>>,
+}
+
+impl DumpLog {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let disk = Disk::os();
+        let (mut printed, mut mismatches) = (Printed::streaming(), Mismatches::default());
+        for file in &self.files {
+            printed.line(format!("Dumping {}", file.display()));
+            let dumped = match FileKind::of(file) {
+                Some(FileKind::Log | FileKind::Checkpoint) => self.log(&disk, file, &mut printed, &mut mismatches),
+                Some(FileKind::OffsetIndex) => self.index(&disk, file, &mut printed, &mut mismatches),
+                Some(FileKind::TimeIndex) => self.time_index(&disk, file, &mut printed, &mut mismatches),
+                Some(FileKind::ProducerSnapshot) => producers(&disk, file, &mut printed),
+                Some(FileKind::TxnIndex) => aborted(&disk, file, &mut printed),
+                _ => {
+                    printed.error(format!("Ignoring unknown file {}", file.display()));
+                    Ok(())
+                }
+            };
+            dumped.map_err(|error| Failure::new(format!("cannot read {}: {error}", file.display())))?;
+        }
+        mismatches.tell(&mut printed);
+        Ok(printed)
+    }
+
+    fn decoder(&self) -> Decoder {
+        let flags = [
+            (self.offsets_decoder, Decoder::Coordinator(CoordinatorLog::Groups)),
+            (self.transaction_log_decoder, Decoder::Coordinator(CoordinatorLog::Transactions)),
+            (self.share_group_state_decoder, Decoder::Coordinator(CoordinatorLog::Shares)),
+            (self.cluster_metadata_decoder, Decoder::ClusterMetadataWithSecrets),
+            (self.remote_log_metadata_decoder, Decoder::RemoteLogMetadata),
+        ];
+        flags.into_iter().find(|(set, _)| *set).map_or(Decoder::Text, |(_, decoder)| decoder)
+    }
+
+    fn prints_data(&self) -> bool {
+        self.print_data_log || self.decoder() != Decoder::Text
+    }
+
+    fn log(&self, disk: &Disk, path: &Path, printed: &mut Printed, mismatches: &mut Mismatches) -> std::io::Result<()> {
+        printed.line(title(path));
+        let mut file = BatchFile::open(disk, path)?;
+        let limit = u64::try_from(self.max_bytes).unwrap_or(0);
+        let (mut valid_bytes, mut last) = (0, None);
+        // As in Kafka's tool, reading ends at the first bytes that are no batch.
+        while let Some(Found::Batch { position, bytes }) = file.next_found()? {
+            let end = position + bytes.len() as u64;
+            if end > limit {
+                break;
+            }
+            valid_bytes = end;
+            let Ok(batch) = BatchView::parse_stored(&bytes) else { break };
+            printed.line(batch_line(&batch, position));
+            if self.deep_iteration || self.prints_data() {
+                self.records(path, &bytes, &mut last, printed, mismatches);
+            }
+        }
+        let trailing = file.len().saturating_sub(valid_bytes);
+        if trailing > 0 && self.max_bytes == i32::MAX {
+            let name = path.file_name().unwrap_or_default().display();
+            printed.line(format!("Found {trailing} invalid bytes at the end of {name}"));
+        }
+        Ok(())
+    }
+
+    fn records(
+        &self,
+        path: &Path,
+        bytes: &Bytes,
+        last: &mut Option<i64>,
+        printed: &mut Printed,
+        mismatches: &mut Mismatches,
+    ) {
+        let Ok(records) = Records::new(bytes) else { return };
+        let header = *records.header();
+        for record in records {
+            let Ok(record) = record else { return };
+            if last.is_some_and(|last| record.offset != last + 1) {
+                let pair = (last.unwrap_or_default(), record.offset);
+                mismatches.not_consecutive.entry(path.to_owned()).or_default().push(pair);
+            }
+            *last = Some(record.offset);
+            let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
+            let mut line = "| ".to_owned();
+            if !self.skip_record_metadata {
+                let keys: Vec<String> =
+                    record.headers.iter().map(|header| String::from_utf8_lossy(&header.key).into_owned()).collect();
+                let sequence = match header.base_sequence() {
+                    -1 => -1,
+                    base => batch::increment_sequence(base, (record.offset - header.base_offset()) as i32),
+                };
+                line.push_str(&format!(
+                    "offset: {} {}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
+                    record.offset,
+                    timestamp_type(&header),
+                    record.timestamp,
+                    size(&record.key),
+                    size(&record.value),
+                    keys.join(",")
+                ));
+                if header.is_control() {
+                    line.push_str(&control(&record));
+                }
+                line.push(' ');
+            }
+            if self.prints_data() && !header.is_control() {
+                let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
+                let has_key = key.is_some();
+                key.iter().for_each(|key| line.push_str(&format!("key: {key}")));
+                // What follows a key or the fields in front stands behind a space of its own.
+                if has_key {
+                    line.push(' ');
+                } else if value.is_none() {
+                    line.pop();
+                }
+                match value {
+                    Some(value) => line.push_str(&format!("payload: {value}")),
+                    None => line.truncate(line.trim_end().len()),
+                }
+            } else {
+                line.truncate(line.trim_end().len());
+            }
+            printed.line(line);
+        }
+    }
+
+    fn index(
+        &self,
+        disk: &Disk,
+        path: &Path,
+        printed: &mut Printed,
+        mismatches: &mut Mismatches,
+    ) -> std::io::Result<()> {
+        let (content, damages) = read_small(disk, path, FileKind::OffsetIndex)?;
+        let SmallFile::OffsetIndex(entries) = content else { return Ok(()) };
+        if entries.is_empty() {
+            printed.line(format!("{} is empty.", path.display()));
+            return Ok(());
+        }
+        if self.index_sanity_check {
+            return sane(path, damages.len(), printed);
+        }
+        let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
+        for (offset, position) in entries {
+            log.seek(u64::from(position));
+            let found = match log.next_found()? {
+                Some(Found::Batch { bytes, .. }) => {
+                    BatchView::parse_stored(&bytes).map_or(-1, |batch| batch.last_offset())
+                }
+                _ => -1,
+            };
+            if found != offset {
+                mismatches.index.entry(path.to_owned()).or_default().push((offset, found));
+            }
+            if !self.verify_index_only {
+                printed.line(format!("offset: {offset} position: {position}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn time_index(
+        &self,
+        disk: &Disk,
+        path: &Path,
+        printed: &mut Printed,
+        mismatches: &mut Mismatches,
+    ) -> std::io::Result<()> {
+        let (content, damages) = read_small(disk, path, FileKind::TimeIndex)?;
+        let SmallFile::TimeIndex(entries) = content else { return Ok(()) };
+        if self.index_sanity_check {
+            return sane(path, damages.len(), printed);
+        }
+        let mut batches: BTreeMap<i64, i64> = BTreeMap::new();
+        let mut log = BatchFile::open(disk, &path.with_extension("log"))?;
+        while let Some(found) = log.next_found()? {
+            if let Found::Batch { bytes, .. } = found
+                && let Ok(batch) = BatchView::parse_stored(&bytes)
+            {
+                batches.insert(batch.last_offset(), batch.max_timestamp());
+            }
+        }
+        for (timestamp, offset) in entries {
+            match batches.range(offset..).next() {
+                Some((last, max)) if *last == offset => {
+                    if *max != timestamp {
+                        mismatches.time_index.entry(path.to_owned()).or_default().push((timestamp, *max));
+                    }
+                }
+                other => {
+                    let found = other.map_or(-1, |(last, _)| *last);
+                    mismatches.time_offset.entry(path.to_owned()).or_default().push((offset, found));
+                }
+            }
+            if !self.verify_index_only {
+                printed.line(format!("timestamp: {timestamp} offset: {offset}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn sane(path: &Path, damages: usize, printed: &mut Printed) -> std::io::Result<()> {
+    match damages {
+        0 => printed.line(format!("{} passed sanity check.", path.display())),
+        _ => printed.error(format!("{} did not pass the sanity check: it will be rebuilt", path.display())),
+    }
+    Ok(())
+}
+
+/// What a segment or a snapshot is, from its name.
+fn title(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let Some(id) = name.strip_suffix(".checkpoint") else {
+        return format!("Log starting offset: {}", base_offset(path).unwrap_or(0));
+    };
+    match id.split_once('-') {
+        Some((offset, epoch)) => {
+            let number = |digits: &str| digits.parse::<i64>().unwrap_or(0);
+            format!("Snapshot end offset: {}, epoch: {}", number(offset), number(epoch))
+        }
+        None => "KRaft bootstrap snapshot".to_owned(),
+    }
+}
+
+fn timestamp_type(header: &batch::Header) -> &'static str {
+    match header.timestamp_type() {
+        TimestampType::CreateTime => "CreateTime",
+        TimestampType::LogAppendTime => "LogAppendTime",
+    }
+}
+
+fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
+    let horizon = batch.delete_horizon_ms();
+    format!(
+        "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} producerEpoch: {} \
+         partitionLeaderEpoch: {} isTransactional: {} isControl: {} deleteHorizonMs: {} position: {position} {}: {} size: {} \
+         magic: {} compresscodec: {} crc: {} isvalid: {}",
+        batch.base_offset(),
+        batch.last_offset(),
+        batch.count(),
+        batch.base_sequence(),
+        batch.last_sequence(),
+        batch.producer_id(),
+        batch.producer_epoch(),
+        batch.leader_epoch(),
+        batch.is_transactional(),
+        batch.is_control(),
+        horizon.map_or_else(|| "OptionalLong.empty".to_owned(), |horizon| format!("OptionalLong[{horizon}]")),
+        timestamp_type(batch.header()),
+        batch.max_timestamp(),
+        batch.size(),
+        batch.magic(),
+        batch.codec().map_or("unknown", |codec| codec.name()),
+        batch.crc(),
+        batch.crc_is_valid()
+    )
+}
+
+fn producers(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
+    let (content, damages) = read_small(disk, path, FileKind::ProducerSnapshot)?;
+    damages.iter().for_each(|damage| printed.error(&damage.reason));
+    let SmallFile::ProducerSnapshot(entries) = content else { return Ok(()) };
+    for it in entries {
+        let open = it.transaction_first_offset;
+        let open = if open < 0 { "OptionalLong.empty".to_owned() } else { format!("OptionalLong[{open}]") };
+        let mut line = format!(
+            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {open} lastTimestamp: {} ",
+            it.producer_id, it.epoch, it.coordinator_epoch, it.timestamp_ms
+        );
+        if it.last_offset >= 0 {
+            let first =
+                if it.last_sequence < 0 { -1 } else { batch::increment_sequence(it.last_sequence, -it.offset_delta) };
+            line.push_str(&format!(
+                "firstSequence: {first} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
+                it.last_sequence, it.last_offset, it.offset_delta, it.timestamp_ms
+            ));
+        }
+        printed.line(line);
+    }
+    Ok(())
+}
+
+fn aborted(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<()> {
+    let (content, damages) = read_small(disk, path, FileKind::TxnIndex)?;
+    damages.iter().for_each(|damage| printed.error(&damage.reason));
+    let SmallFile::TxnIndex(entries) = content else { return Ok(()) };
+    for it in entries {
+        printed.line(format!(
+            "version: 0 producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
+            it.producer_id, it.first_offset, it.last_offset, it.last_stable_offset
+        ));
+    }
+    Ok(())
+}
+
+impl Mismatches {
+    fn tell(&self, printed: &mut Printed) {
+        let mut tell = |all: &BTreeMap<PathBuf, Vec<(i64, i64)>>, title: &str, line: fn(i64, i64) -> String| {
+            for (path, pairs) in all {
+                printed.error(format!("{title}{}", path.display()));
+                // Kafka's tool puts each new pair in front.
+                pairs.iter().rev().for_each(|(first, second)| printed.error(line(*first, *second)));
+            }
+        };
+        tell(&self.index, "Mismatches in :", |index, log| format!("  Index offset: {index}, log offset: {log}"));
+        tell(&self.time_index, "Found timestamp mismatch in :", |index, log| {
+            format!("  Index timestamp: {index}, log timestamp: {log}")
+        });
+        tell(&self.time_offset, "The following indexed offsets are not found in the log.\n", |index, log| {
+            format!("  Indexed offset: {index}, found log offset: {log}")
+        });
+        tell(&self.not_consecutive, "Non-consecutive offsets in ", |first, second| {
+            format!("  {first} is followed by {second}")
+        });
+    }
+}

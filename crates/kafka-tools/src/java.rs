@@ -1,0 +1,93 @@
+//! The order in which Java's hash maps give their entries back. Kafka's tools print some lists in it, and scripts have been
+//! written against that.
+//!
+//! An entry stands in the bucket that its hash code, with the upper half mixed into the lower, has in a table that doubles
+//! whenever it is three quarters full; within a bucket the first stays first.
+
+pub(crate) use commands::log::described::double;
+use types::TopicPartition;
+
+/// Buckets of a map that was made without a size.
+pub(crate) const ANY_SIZE: usize = 16;
+
+/// `String.hashCode()`.
+pub(crate) fn string_hash(text: &str) -> i32 {
+    text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+}
+
+/// `TopicPartition.hashCode()` of Kafka's client.
+pub(crate) fn partition_hash(key: &TopicPartition) -> i32 {
+    let first = 31_i32.wrapping_add(key.partition);
+    first.wrapping_mul(31).wrapping_add(string_hash(&key.topic))
+}
+
+/// The items as a hash map gives them back that took them in this order. `size` is what the map was made for.
+pub(crate) fn in_hash_order<T>(items: Vec<T>, size: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
+    let order = bucket_order(items.iter().map(hash).collect(), size);
+    let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+    order.into_iter().filter_map(|index| items[index].take()).collect()
+}
+
+/// The indices of the hashes, ordered by bucket. It is not generic, so that the sort is compiled once.
+fn bucket_order(hashes: Vec<i32>, size: usize) -> Vec<usize> {
+    let mut table = size.next_power_of_two();
+    while hashes.len() > table * 3 / 4 {
+        table *= 2;
+    }
+    let mut order: Vec<usize> = (0..hashes.len()).collect();
+    order.sort_by_key(|&index| {
+        let hash = hashes[index] as u32;
+        (hash ^ (hash >> 16)) as usize & (table - 1)
+    });
+    order
+}
+
+/// The items as the copy of a hash map gives them back: a copy is made for a third more than it takes.
+pub(crate) fn copied<T>(items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+    let size = items.len() * 4 / 3 + 1;
+    in_hash_order(items, size, hash)
+}
+
+/// Texts as a map of texts gives them back.
+pub(crate) fn texts<T: AsRef<str>>(items: Vec<T>) -> Vec<T> {
+    in_hash_order(items, ANY_SIZE, |text| string_hash(text.as_ref()))
+}
+
+/// Partitions as a map of partitions gives them back.
+pub(crate) fn partitions(items: Vec<TopicPartition>) -> Vec<TopicPartition> {
+    in_hash_order(items, ANY_SIZE, partition_hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hash_codes_are_javas() {
+        assert_eq!(string_hash(""), 0);
+        assert_eq!(string_hash("orders"), -1_008_770_331);
+        assert_eq!(string_hash("ä"), 228);
+        assert_eq!(partition_hash(&TopicPartition::new("a", 2)), 31 * 33 + 97);
+    }
+
+    #[test]
+    fn large_and_small_numbers_have_exponents() {
+        let shown = [0.0, 1024.0, 12.5, 9_999_999.0, 10_000_000.0, 10_485_760.0, 0.000_5].map(double);
+        assert_eq!(shown, ["0.0", "1024.0", "12.5", "9999999.0", "1.0E7", "1.048576E7", "5.0E-4"]);
+    }
+
+    #[test]
+    fn a_copy_of_a_full_table_has_the_double_of_its_buckets() {
+        let twelve: Vec<i32> = (0..11).chain([16]).collect();
+        let hash = |number: &i32| *number;
+        assert_eq!(in_hash_order(twelve.clone(), 12, hash)[1], 16);
+        assert_eq!(copied(twelve, hash)[11], 16);
+    }
+
+    #[test]
+    fn small_keys_stand_in_the_order_of_their_buckets() {
+        let order = texts(vec!["p", "b", "a", "q"]);
+        // p is 112 and in the bucket 0, q is 113 and in bucket 1 like a (97), which came first.
+        assert_eq!(order, ["p", "a", "q", "b"]);
+    }
+}

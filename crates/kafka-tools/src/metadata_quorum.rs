@@ -1,0 +1,218 @@
+//! `kafka-metadata-quorum`.
+
+use clap::{Args, Parser, Subcommand};
+use commands::quorum::leader_end;
+use commands::quorum::voters::controller;
+use runtime::Clock;
+use terminal::config_file::client_properties;
+use terminal::exit::Failure;
+use terminal::pairs::{Pairs, value};
+use types::Uuid;
+use vltava_client::config::is_known_key;
+use vltava_client::{Admin, QuorumDescription, QuorumReplica};
+
+use super::arguments::EitherBootstrap;
+use super::printed::Printed;
+
+/// Describe the controller quorum and change its voters.
+#[derive(Debug, Parser)]
+pub(crate) struct MetadataQuorum {
+    #[command(flatten)]
+    bootstrap: EitherBootstrap,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Describe(Describe),
+    AddController(AddController),
+    RemoveController(RemoveController),
+}
+
+/// Describe the quorum.
+#[derive(Debug, Args)]
+struct Describe {
+    /// Show a summary of the quorum status.
+    #[arg(long)]
+    status: bool,
+    /// Show the replication progress of each replica.
+    #[arg(long)]
+    replication: bool,
+    /// With --replication: show times relative to now.
+    #[arg(long)]
+    human_readable: bool,
+}
+
+/// Add the controller whose configuration file is given with --command-config.
+#[derive(Debug, Args)]
+struct AddController {
+    /// Show what would be done without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Remove a controller.
+#[derive(Debug, Args)]
+struct RemoveController {
+    /// The controller's id.
+    #[arg(long, short = 'i', value_name = "ID")]
+    controller_id: i32,
+    /// The id of the controller's metadata directory.
+    #[arg(long, short = 'd', value_name = "ID")]
+    controller_directory_id: Uuid,
+    /// Show what would be done without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl MetadataQuorum {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let mut printed = Printed::new();
+        match self.verb {
+            Verb::Describe(verb) => {
+                let admin = self.bootstrap.connect()?.admin()?;
+                verb.run(&admin, &mut printed).await?;
+            }
+            Verb::AddController(verb) => verb.run(&self.bootstrap, &mut printed).await?,
+            Verb::RemoveController(verb) => {
+                let (id, directory) = (verb.controller_id, verb.controller_directory_id);
+                if !verb.dry_run {
+                    self.bootstrap.connect()?.admin()?.remove_raft_voter(id, directory).await?;
+                }
+                let said = if verb.dry_run { "DRY RUN of removing " } else { "Removed " };
+                printed.line(format!("{said} KRaft controller {id} with directory id {directory}"));
+            }
+        }
+        Ok(printed)
+    }
+}
+
+impl Describe {
+    async fn run(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
+        let wrong = match (self.status, self.replication) {
+            (true, true) => "Only one of --status or --replication should be specified with describe sub-command",
+            (false, false) => "One of --status or --replication must be specified with describe sub-command",
+            (true, false) if self.human_readable => {
+                "The option --human-readable is only supported along with --replication"
+            }
+            _ => "",
+        };
+        if !wrong.is_empty() {
+            return Err(Failure::new(wrong));
+        }
+        let quorum = admin.describe_quorum().await?;
+        match self.status {
+            true => status(&admin.describe_cluster(false).await?.cluster_id, &quorum, printed),
+            false => self.replication(&quorum, printed),
+        }
+        Ok(())
+    }
+
+    fn replication(&self, quorum: &QuorumDescription, printed: &mut Printed) {
+        let end = leader_end(quorum).unwrap_or_default();
+        let now_ms = Clock::system().now_ms();
+        let time = |ms: Option<i64>| match ms {
+            None => "-1".to_owned(),
+            Some(ms) if self.human_readable => format!("{} ms ago", (now_ms - ms).max(0)),
+            Some(ms) => ms.to_string(),
+        };
+        let is_leader = |it: &&QuorumReplica| it.id == quorum.leader;
+        let leaders = quorum.voters.iter().filter(is_leader).map(|it| (it, "Leader"));
+        let followers = quorum.voters.iter().filter(|it| !is_leader(it)).map(|it| (it, "Follower"));
+        let observers = quorum.observers.iter().map(|it| (it, "Observer"));
+        let rows = leaders.chain(followers).chain(observers).map(|(it, status)| {
+            let log_end = it.log_end_offset.unwrap_or(-1);
+            vec![
+                it.id.to_string(),
+                it.directory_id.to_string(),
+                log_end.to_string(),
+                (end - log_end).to_string(),
+                time(it.last_fetch_ms),
+                time(it.last_caught_up_ms),
+                status.to_owned(),
+            ]
+        });
+        let header =
+            ["NodeId", "DirectoryId", "LogEndOffset", "Lag", "LastFetchTimestamp", "LastCaughtUpTimestamp", "Status"];
+        printed.table(&header, &rows.collect::<Vec<_>>());
+    }
+}
+
+fn status(cluster_id: &str, quorum: &QuorumDescription, printed: &mut Printed) {
+    let end = leader_end(quorum).unwrap_or_default();
+    let leader = quorum.voters.iter().find(|it| it.id == quorum.leader);
+    let last = quorum.voters.iter().min_by_key(|it| it.log_end_offset);
+    let lag = last.map_or(0, |last| end - last.log_end_offset.unwrap_or_default());
+    let caught_up = |it: Option<&QuorumReplica>| it.and_then(|it| it.last_caught_up_ms);
+    let lag_ms = match last.map(|last| last.id) == leader.map(|leader| leader.id) {
+        true => 0,
+        false => caught_up(leader).zip(caught_up(last)).map_or(-1, |(leader, last)| leader - last),
+    };
+    printed.line(format!("ClusterId:              {cluster_id}"));
+    printed.line(format!("LeaderId:               {}", quorum.leader));
+    printed.line(format!("LeaderEpoch:            {}", quorum.leader_epoch));
+    printed.line(format!("HighWatermark:          {}", quorum.high_watermark));
+    printed.line(format!("MaxFollowerLag:         {lag}"));
+    printed.line(format!("MaxFollowerLagTimeMs:   {lag_ms}"));
+    printed.line(format!("CurrentVoters:          {}", replicas(quorum, &quorum.voters)));
+    printed.line(format!("CurrentObservers:       {}", replicas(quorum, &quorum.observers)));
+}
+
+fn replicas(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {
+    let told = replicas.iter().map(|it| {
+        let directory = match it.directory_id {
+            Uuid::ZERO => String::new(),
+            id => format!(", \"directoryId\": \"{id}\""),
+        };
+        let listeners = quorum.nodes.iter().find(|node| node.id == it.id).map(|node| node.listeners.as_slice());
+        let listeners = listeners.unwrap_or_default().iter();
+        let endpoints: Vec<String> =
+            listeners.map(|(name, host, port)| format!("\"{}\"", endpoint(name, host, *port))).collect();
+        let endpoints = match endpoints.is_empty() {
+            true => String::new(),
+            false => format!(", \"endpoints\": [{}]", endpoints.join(", ")),
+        };
+        format!("{{\"id\": {}{directory}{endpoints}}}", it.id)
+    });
+    format!("[{}]", told.collect::<Vec<_>>().join(", "))
+}
+
+fn endpoint(name: &str, host: &str, port: u16) -> String {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    format!("{name}://{host}:{port}")
+}
+
+impl AddController {
+    async fn run(&self, bootstrap: &EitherBootstrap, printed: &mut Printed) -> Result<(), Failure> {
+        let file = bootstrap.config().ok_or_else(|| {
+            Failure::new(
+                "You must supply the configuration file of the controller you are adding when using add-controller.",
+            )
+        })?;
+        let (id, directory, endpoints) = controller(file)?;
+        if !self.dry_run {
+            let mut connect = bootstrap.connect()?;
+            connect.command_config = None;
+            connect.setting = security_settings(client_properties(file)?);
+            connect.admin()?.add_raft_voter(id, directory, &endpoints).await?;
+        }
+        let said = if self.dry_run { "DRY RUN of adding" } else { "Added" };
+        let endpoints: Vec<String> = endpoints.iter().map(|it| endpoint(&it.name, &it.host, it.port)).collect();
+        printed.line(format!(
+            "{said} controller {id} with directory id {directory} and endpoints: {}",
+            endpoints.join(", ")
+        ));
+        Ok(())
+    }
+}
+
+/// The controller's file also holds the command's credentials, if it sets `security.protocol`. Its other keys are not a
+/// client's.
+fn security_settings(mut pairs: Pairs) -> Pairs {
+    let is_secured = value(&pairs, "security.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("PLAINTEXT"));
+    let is_about_security =
+        |key: &str| key == "security.protocol" || key.starts_with("sasl.") || key.starts_with("ssl.");
+    pairs.retain(|(key, _)| is_secured && is_about_security(key) && is_known_key(key));
+    pairs
+}

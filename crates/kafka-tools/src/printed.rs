@@ -1,0 +1,99 @@
+//! What a tool of Kafka prints, and how it ends.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use terminal::exit::Failure;
+use terminal::output::{explain, meaning};
+use vltava_client::AdminError;
+
+/// Lines for standard output and standard error, in the order of a tool's work.
+#[derive(Debug, Default)]
+pub(crate) struct Printed {
+    out: String,
+    err: String,
+    failed: bool,
+    /// Is what has gathered printed from time to time?
+    streams: bool,
+}
+
+/// So much gathers before it is printed, where a tool has much to say.
+const GATHERED_BYTES: usize = 64 * 1024;
+
+impl Printed {
+    pub(crate) fn new() -> Printed {
+        Printed::default()
+    }
+
+    /// For a tool whose output may be larger than memory.
+    pub(crate) fn streaming() -> Printed {
+        Printed { streams: true, ..Printed::default() }
+    }
+
+    /// A line on standard output.
+    pub(crate) fn line(&mut self, line: impl Display) {
+        self.out.push_str(&format!("{line}\n"));
+        if self.streams && self.out.len() >= GATHERED_BYTES {
+            // What cannot be written now cannot be written at the end either, and is told there.
+            let _ = terminal::print(&terminal::data(&self.out));
+            self.out.clear();
+        }
+    }
+
+    /// Text on standard output that is no whole line.
+    pub(crate) fn text(&mut self, text: impl Display) {
+        self.out.push_str(&text.to_string());
+    }
+
+    /// A line on standard error.
+    pub(crate) fn error(&mut self, line: impl Display) {
+        self.err.push_str(&format!("{line}\n"));
+    }
+
+    /// The tool ends with exit code 1.
+    pub(crate) fn fail(&mut self) {
+        self.failed = true;
+    }
+
+    /// `ToolsUtils.prettyPrintTable`: each column padded to its widest cell, and a tab after it.
+    pub(crate) fn table(&mut self, header: &[&str], rows: &[Vec<String>]) {
+        let rows: Vec<Vec<String>> =
+            rows.iter().map(|row| row.iter().map(|cell| terminal::name(cell)).collect()).collect();
+        let widest = |column: usize| {
+            let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
+            cells.max().unwrap_or(0).max(header[column].chars().count())
+        };
+        let widths: Vec<usize> = (0..header.len()).map(widest).collect();
+        let header: Vec<String> = header.iter().map(|name| (*name).to_owned()).collect();
+        for row in std::iter::once(&header).chain(&rows) {
+            let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}\t"));
+            self.line(cells.collect::<String>());
+        }
+    }
+
+    /// Prints it.
+    pub(crate) fn print(self) -> Result<ExitCode, Failure> {
+        eprint_all(&terminal::inert(&self.err));
+        terminal::print(&terminal::data(&self.out))?;
+        Ok(if self.failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
+}
+
+fn eprint_all(text: &str) {
+    use std::io::Write;
+    // Nobody listens: there is nobody to tell either.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
+/// The words of an error for Kafka's tools: the server's own where it gave some. They do not advise: that is said of our verbs.
+pub(crate) fn message(error: &AdminError) -> String {
+    match error {
+        AdminError::Refused { message: Some(message), .. } if !message.is_empty() => terminal::name(message),
+        AdminError::Refused { code, .. } => meaning(*code).map_or_else(|| code.to_string(), str::to_owned),
+        error => explain(error),
+    }
+}
+
+pub(super) fn failure(error: AdminError) -> Failure {
+    Failure::new(message(&error))
+}

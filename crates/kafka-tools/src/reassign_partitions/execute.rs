@@ -1,0 +1,155 @@
+//! `--execute` and `--cancel`: moves are begun and taken back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use commands::partitions::reassign::Plan;
+use terminal::exit::Failure;
+use tokio::time::{Instant, sleep};
+use types::TopicPartition;
+use vltava_client::{Admin, AdminError, TopicPartitionReplica};
+
+use super::verify::{Move, directory_moves};
+use super::{Directories, ReassignPartitions, assignment_of, directories_of, names, plan_text, throttles};
+use crate::printed::{Printed, message};
+
+/// A replica that just came to a broker cannot be moved to a directory yet: so often it is tried again.
+const TRY_AGAIN: Duration = Duration::from_millis(100);
+
+const BUSY: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override this \
+    and create a new partition assignment in addition to the existing one. The --additional flag can also be used to \
+    change the throttle by resubmitting the current reassignment.";
+const RUN_VERIFY: &str = "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
+    throttle is removed.";
+
+pub(super) async fn run(
+    tool: &ReassignPartitions,
+    admin: &Admin,
+    plan: &Plan,
+    directories: &Directories,
+    printed: &mut Printed,
+) -> Result<(), Failure> {
+    let moving = admin.list_partition_reassignments(None).await?;
+    if !tool.additional && !moving.is_empty() {
+        return Err(Failure::new(BUSY));
+    }
+    let live: BTreeSet<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
+    if let Some(unknown) = plan.values().flatten().find(|id| !live.contains(id)) {
+        return Err(Failure::new(format!("Error: Unknown broker id {unknown}")));
+    }
+    let mut current = assignment_of(admin, plan.keys().map(|key| key.topic.to_string()).collect()).await?;
+    current.retain(|key, _| plan.contains_key(key));
+    let missing: Vec<&TopicPartition> = plan.keys().filter(|key| !current.contains_key(key)).collect();
+    if !missing.is_empty() {
+        return Err(Failure::new(format!("Error: Unable to find partition: {}", names(missing))));
+    }
+    if let Some((key, _)) =
+        plan.iter().find(|(key, nodes)| tool.disallow_replication_factor_change && current[key].len() != nodes.len())
+    {
+        return Err(Failure::new(format!(
+            "Error reassigning partition(s):\n{key}: the replication factor would change"
+        )));
+    }
+    printed.line(format!(
+        "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback",
+        plan_text(&current, &directories_of(admin, &current).await)
+    ));
+    if tool.throttle >= 0 || tool.replica_alter_log_dirs_throttle >= 0 {
+        printed.line(RUN_VERIFY);
+        throttles::set(tool, admin, &moving, plan, &current, directories, printed).await?;
+    }
+    let targets = plan.iter().map(|(key, nodes)| (key.clone(), Some(nodes.clone())));
+    let outcomes = admin.alter_partition_reassignments(targets).await;
+    refused("Error reassigning partition(s)", outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))))?;
+    let plural = if plan.len() == 1 { "" } else { "s" };
+    printed.line(format!("Successfully started partition reassignment{plural} for {}", names(plan.keys())));
+    move_directories(tool, admin, directories.clone(), printed).await
+}
+
+fn refused<'a>(title: &str, errors: impl Iterator<Item = (&'a TopicPartition, &'a AdminError)>) -> Result<(), Failure> {
+    let lines: Vec<String> = errors.map(|(key, error)| format!("{key}: {}", message(error))).collect();
+    match lines.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(format!("{title}:\n{}", lines.join("\n")))),
+    }
+}
+
+/// Begins the moves between directories; a replica that is not on its broker yet is waited for.
+async fn move_directories(
+    tool: &ReassignPartitions,
+    admin: &Admin,
+    mut pending: Directories,
+    printed: &mut Printed,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + Duration::from_millis(tool.timeout);
+    while !pending.is_empty() {
+        for (replica, outcome) in admin.alter_replica_log_dirs(pending.clone()).await {
+            match outcome {
+                Ok(()) => {
+                    let path = pending.remove(&replica).unwrap_or_default();
+                    let TopicPartitionReplica { partition, broker } = replica;
+                    printed.line(format!(
+                        "Successfully started moving log directory to {path} for replica {partition} with broker {broker} "
+                    ));
+                }
+                Err(error) if error.code().is_some_and(|code| code.is_retriable()) => {}
+                Err(error) => {
+                    let TopicPartitionReplica { partition, broker } = replica;
+                    return Err(Failure::new(format!(
+                        "Failed to move the log directory of {partition} on broker {broker}: {}",
+                        message(&error)
+                    )));
+                }
+            }
+        }
+        if pending.is_empty() {
+            break;
+        }
+        if Instant::now() >= deadline {
+            let plural = if pending.len() == 1 { "" } else { "s" };
+            let left: Vec<String> =
+                pending.keys().map(|replica| format!("{}-{}", replica.partition, replica.broker)).collect();
+            return Err(Failure::new(format!(
+                "Timed out before log directory move{plural} could be started for: {}",
+                left.join(",")
+            )));
+        }
+        sleep(TRY_AGAIN).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn cancel(
+    tool: &ReassignPartitions,
+    admin: &Admin,
+    plan: &Plan,
+    directories: &Directories,
+    printed: &mut Printed,
+) -> Result<(), Failure> {
+    let moving = admin.list_partition_reassignments(None).await?;
+    let active: BTreeSet<TopicPartition> = plan.keys().filter(|key| moving.contains_key(key)).cloned().collect();
+    let plural = if active.len() == 1 { "" } else { "s" };
+    if active.is_empty() {
+        printed.line("None of the specified partition reassignments are active.");
+    } else {
+        let outcomes = admin.alter_partition_reassignments(active.iter().map(|key| (key.clone(), None))).await;
+        let title = format!("Error cancelling partition reassignment{plural} for");
+        refused(&title, outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))))?;
+        printed.line(format!("Successfully cancelled partition reassignment{plural} for: {}", names(&active)));
+    }
+    let moves = directory_moves(admin, directories).await.into_iter();
+    let back: Directories = moves
+        .filter_map(|(replica, state)| match state {
+            Move::Active { current, .. } => Some((replica, current)),
+            _ => None,
+        })
+        .collect();
+    match back.is_empty() {
+        true => printed.text("None of the specified partition moves are active."),
+        false => move_directories(tool, admin, back, printed).await?,
+    }
+    if !tool.preserve_throttles {
+        throttles::clear(admin, plan, printed).await?;
+    }
+    Ok(())
+}

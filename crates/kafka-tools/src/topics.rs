@@ -1,0 +1,348 @@
+//! `kafka-topics`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Parser;
+use commands::topics::describe::{DescribedTopic, Unwell, gather, gather_by_id};
+use regex::Regex;
+use terminal::exit::Failure;
+use terminal::output::list;
+use terminal::parse;
+use types::{ErrorCode, Uuid};
+use vltava_client::{
+    Admin, AdminError, ConfigEntry, ConfigSource, Execution, NewPartitions, NewTopic, PartitionDescription,
+};
+
+use super::arguments::Bootstrap;
+use super::java;
+use super::patterns::include_list;
+use super::printed::{Printed, message};
+
+/// Create, list, describe, alter and delete topics.
+#[derive(Debug, Parser)]
+pub(crate) struct Topics {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Create a topic.
+    #[arg(long)]
+    create: bool,
+    /// List topics.
+    #[arg(long)]
+    list: bool,
+    /// Describe topics.
+    #[arg(long)]
+    describe: bool,
+    /// Increase the number of partitions of topics.
+    #[arg(long)]
+    alter: bool,
+    /// Delete topics.
+    #[arg(long)]
+    delete: bool,
+    /// The topic name. It is a regular expression, except with --create.
+    #[arg(long)]
+    topic: Option<String>,
+    /// A topic by its id, for --describe.
+    #[arg(long, value_name = "ID")]
+    topic_id: Option<String>,
+    /// A configuration override for the new topic; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", action = clap::ArgAction::Append)]
+    config: Vec<String>,
+    /// Has no effect since Kafka 4.0.
+    #[arg(long, value_name = "KEY", action = clap::ArgAction::Append)]
+    delete_config: Vec<String>,
+    /// Number of partitions.
+    #[arg(long)]
+    partitions: Option<i32>,
+    /// The replication factor.
+    #[arg(long)]
+    replication_factor: Option<i32>,
+    /// The broker ids of each partition, such as 1:2,2:3.
+    #[arg(long, value_name = "NODE:NODE,…")]
+    replica_assignment: Option<String>,
+    /// Only under-replicated partitions.
+    #[arg(long)]
+    under_replicated_partitions: bool,
+    /// Only partitions without a leader.
+    #[arg(long)]
+    unavailable_partitions: bool,
+    /// Only partitions whose ISR is smaller than min.insync.replicas.
+    #[arg(long)]
+    under_min_isr_partitions: bool,
+    /// Only partitions whose ISR size equals min.insync.replicas.
+    #[arg(long)]
+    at_min_isr_partitions: bool,
+    /// Only topics with configuration overrides; partitions are not shown.
+    #[arg(long)]
+    topics_with_overrides: bool,
+    /// Do not fail if the topic does not exist.
+    #[arg(long)]
+    if_exists: bool,
+    /// Do not fail if the topic already exists.
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Exclude internal topics.
+    #[arg(long)]
+    exclude_internal: bool,
+    /// Maximum partitions per response. The output still includes all partitions.
+    #[arg(long, value_name = "COUNT")]
+    partition_size_limit_per_response: Option<i32>,
+}
+
+const ONE_ACTION: &str = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
+const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') \
+    could collide. To avoid issues it is best to use either, but not both.";
+const DELETE_CONFIG: &str = "delete-config option is no longer supported and deprecated since version 4.0. The config \
+    will be fully removed in future releases.";
+
+impl Topics {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        let actions = [self.create, self.list, self.describe, self.alter, self.delete];
+        if actions.into_iter().filter(|action| *action).count() != 1 {
+            return Err(Failure::new(ONE_ACTION));
+        }
+        self.check()?;
+        let mut printed = Printed::new();
+        if !self.delete_config.is_empty() {
+            printed.error(DELETE_CONFIG);
+        }
+        let admin = self.bootstrap.connect().admin()?;
+        let done = if self.create {
+            self.create(&admin, &mut printed).await
+        } else if self.list {
+            self.list(&admin, &mut printed).await
+        } else if self.describe {
+            self.describe(&admin, &mut printed).await
+        } else if self.alter {
+            self.alter(&admin).await
+        } else {
+            self.delete(&admin).await
+        };
+        if let Err(words) = done {
+            printed.line(format!("Error while executing topic command : {words}"));
+            printed.fail();
+        }
+        Ok(printed)
+    }
+
+    /// Flags that do not go together.
+    fn check(&self) -> Result<(), Failure> {
+        let unwell = self.unwell().asked();
+        let alone = |set: bool, flag: &str, fits: bool| match set && !fits {
+            true => Err(Failure::new(format!("Option \"{flag}\" can't be used with this action"))),
+            false => Ok(()),
+        };
+        if !self.list && !self.describe && self.topic.is_none() {
+            return Err(Failure::new("Missing required argument \"[topic]\""));
+        }
+        if self.alter && self.partitions.is_none() {
+            return Err(Failure::new("Missing required argument \"[partitions]\""));
+        }
+        if self.describe && self.if_exists && self.topic.is_none() && self.topic_id.is_none() {
+            return Err(Failure::new("--topic or --topic-id is required to describe a topic"));
+        }
+        alone(!self.config.is_empty(), "[config]", self.create)?;
+        alone(self.partitions.is_some(), "[partitions]", self.create || self.alter)?;
+        alone(self.replication_factor.is_some(), "[replication-factor]", self.create)?;
+        alone(self.replica_assignment.is_some(), "[replica-assignment]", self.create || self.alter)?;
+        alone(unwell || self.topics_with_overrides, "[under-replicated-partitions]", self.describe)?;
+        alone(unwell, "[topics-with-overrides]", !self.topics_with_overrides)?;
+        alone(self.if_exists, "[if-exists]", self.alter || self.delete || self.describe)?;
+        alone(self.if_not_exists, "[if-not-exists]", self.create)?;
+        alone(self.exclude_internal, "[exclude-internal]", self.list || self.describe)?;
+        let counted = self.partitions.is_some() || self.replication_factor.is_some();
+        alone(self.create && self.replica_assignment.is_some(), "[replica-assignment]", !counted)
+    }
+
+    fn unwell(&self) -> Unwell {
+        Unwell {
+            under_replicated: self.under_replicated_partitions,
+            unavailable: self.unavailable_partitions,
+            under_min_isr: self.under_min_isr_partitions,
+            at_min_isr: self.at_min_isr_partitions,
+        }
+    }
+
+    fn assignment(&self) -> Result<BTreeMap<i32, Vec<i32>>, String> {
+        match self.replica_assignment.as_deref() {
+            None | Some("") => Ok(BTreeMap::new()),
+            Some(text) => parse::assignment(text),
+        }
+    }
+
+    async fn create(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {
+        let name = self.topic.clone().unwrap_or_default();
+        let configs: Option<Vec<(String, String)>> = self.config.iter().map(|text| parse::pair(text).ok()).collect();
+        let configs = configs.ok_or(
+            "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\".",
+        )?;
+        if name.contains(['.', '_']) {
+            printed.line(COLLISION);
+        }
+        if self.replication_factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
+            return Err(format!("The replication factor must be between 1 and {} inclusive", i16::MAX));
+        }
+        if self.partitions.is_some_and(|count| count < 1) {
+            return Err("The partitions must be greater than 0".to_owned());
+        }
+        let topic = NewTopic {
+            name: name.clone(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor.and_then(|factor| i16::try_from(factor).ok()),
+            assignments: self.assignment()?,
+            configs: configs.into_iter().collect(),
+        };
+        for outcome in admin.create_topics([topic], Execution::Apply).await.into_values() {
+            match outcome {
+                Ok(_) => printed.line(format!("Created topic {name}.")),
+                Err(error) if self.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+                Err(error) => return Err(message(&error)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn list(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {
+        let topics = self.matching(admin).await?;
+        printed.line(topics.join("\n"));
+        Ok(())
+    }
+
+    /// The names that fit, sorted.
+    async fn matching(&self, admin: &Admin) -> Result<Vec<String>, String> {
+        let pattern: Option<Regex> = match &self.topic {
+            Some(text) => Some(include_list(text).map_err(|_| format!("{text} is an invalid regex."))?),
+            None => None,
+        };
+        let listed = admin.list_topics().await.map_err(|error| message(&error))?;
+        let fitting = listed.into_iter().filter(|topic| {
+            !(self.exclude_internal && topic.is_internal)
+                && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&topic.name))
+        });
+        Ok(fitting.map(|topic| topic.name).collect())
+    }
+
+    async fn existing(&self, admin: &Admin) -> Result<Vec<String>, String> {
+        let found = self.matching(admin).await?;
+        match self.topic.as_deref() {
+            Some(topic) if !topic.is_empty() && found.is_empty() && !self.if_exists => {
+                Err(format!("Topic '{topic}' does not exist as expected"))
+            }
+            _ => Ok(found),
+        }
+    }
+
+    async fn alter(&self, admin: &Admin) -> Result<(), String> {
+        let topics = self.existing(admin).await?;
+        let total = self.partitions.unwrap_or_default();
+        let assigned: Vec<Vec<i32>> = self.assignment()?.into_values().collect();
+        let mut new = BTreeMap::new();
+        for (name, outcome) in admin.describe_topics(topics).await {
+            let present = outcome.map_err(|error| message(&error))?.partitions.len();
+            let assignments = Some(assigned.iter().skip(present).cloned().collect()).filter(|_| !assigned.is_empty());
+            new.insert(name, NewPartitions { total, assignments });
+        }
+        first_failure(admin.create_partitions(new, Execution::Apply).await.into_values())
+    }
+
+    async fn delete(&self, admin: &Admin) -> Result<(), String> {
+        let topics = self.existing(admin).await?;
+        first_failure(admin.delete_topics(topics).await.into_values())
+    }
+
+    async fn describe(&self, admin: &Admin, printed: &mut Printed) -> Result<(), String> {
+        let id = match self.topic_id.as_deref().map(str::parse::<Uuid>) {
+            None => None,
+            Some(Ok(id)) => Some(id).filter(|id| *id != Uuid::ZERO),
+            Some(Err(error)) => return Err(error.to_string()),
+        };
+        let outcomes: Vec<Result<DescribedTopic, AdminError>> = match id {
+            Some(id) => self.by_id(admin, id).await?,
+            None => {
+                let names = self.existing(admin).await?;
+                let size = names.len();
+                let found = gather(admin, &names).await.map_err(|error| message(&error))?;
+                // Kafka's client has a map of answers to come, a copy of it, and a map of those that came.
+                let hash = |(name, _): &(String, _)| java::string_hash(name);
+                let asked = java::in_hash_order(found.into_iter().collect(), size, hash);
+                let came = java::in_hash_order(java::copied(asked, hash), size, hash);
+                came.into_iter().map(|(_, outcome)| outcome).collect()
+            }
+        };
+        let live = match self.unavailable_partitions {
+            true => admin.nodes().await.map_err(|error| message(&error))?.into_iter().map(|node| node.id).collect(),
+            false => BTreeSet::new(),
+        };
+        for outcome in outcomes {
+            self.tell(printed, &outcome.map_err(|error| message(&error))?, &live);
+        }
+        Ok(())
+    }
+
+    async fn by_id(&self, admin: &Admin, id: Uuid) -> Result<Vec<Result<DescribedTopic, AdminError>>, String> {
+        let listed = admin.list_topics().await.map_err(|error| message(&error))?;
+        let found = listed.iter().any(|topic| topic.id == id && !(self.exclude_internal && topic.is_internal));
+        match (found, self.if_exists) {
+            (true, _) => Ok(vec![gather_by_id(admin, id).await.map_err(|error| message(&error))?]),
+            (false, true) => Ok(Vec::new()),
+            (false, false) => Err(format!("TopicId '{id}' does not exist as expected")),
+        }
+    }
+
+    fn tell(&self, printed: &mut Printed, described: &DescribedTopic, live: &BTreeSet<i32>) {
+        let unwell = self.unwell();
+        let set = described.configs.iter().filter(|entry| entry.source != ConfigSource::Default);
+        if !unwell.asked() && (!self.topics_with_overrides || set.count() > 0) {
+            printed.line(headline(described));
+        }
+        if self.topics_with_overrides {
+            return;
+        }
+        for partition in &described.topic.partitions {
+            let led_by_dead = partition.leader.is_some_and(|leader| !live.contains(&leader));
+            let lost = self.unavailable_partitions && led_by_dead;
+            let leaderless = self.under_min_isr_partitions && partition.leader.is_none();
+            if lost || leaderless || described.is_chosen(partition, unwell) {
+                printed.line(line(described, partition));
+            }
+        }
+    }
+}
+
+fn first_failure<V>(mut outcomes: impl Iterator<Item = Result<V, AdminError>>) -> Result<(), String> {
+    outcomes.try_for_each(|outcome| outcome.map(drop).map_err(|error| message(&error)))
+}
+
+fn headline(described: &DescribedTopic) -> String {
+    let topic = &described.topic;
+    let entries: Vec<&ConfigEntry> = described.configs.iter().collect();
+    let entries = java::in_hash_order(entries, java::ANY_SIZE, |entry| java::string_hash(&entry.name));
+    let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default);
+    let set: Vec<String> =
+        set.map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null"))).collect();
+    let id = if topic.id == Uuid::ZERO { String::new() } else { format!("\tTopicId: {}", topic.id) };
+    format!(
+        "Topic: {}{id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+        topic.name,
+        topic.partitions.len(),
+        described.replication_factor(),
+        set.join(",")
+    )
+}
+
+fn line(described: &DescribedTopic, partition: &PartitionDescription) -> String {
+    let known = |ids: &Option<Vec<i32>>| ids.as_deref().map_or_else(|| "N/A".to_owned(), list);
+    let moved = described.moved(partition).map(|moved| {
+        format!("\tAdding Replicas: {}\tRemoving Replicas: {}", list(&moved.adding), list(&moved.removing))
+    });
+    format!(
+        "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}",
+        described.topic.name,
+        partition.partition,
+        partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
+        list(&partition.replicas),
+        list(&partition.isr),
+        moved.unwrap_or_default(),
+        known(&partition.eligible_leader_replicas),
+        known(&partition.last_known_elr),
+    )
+}

@@ -1,0 +1,151 @@
+//! `vltava dev cluster N`: runs N combined nodes as child processes until Ctrl-C, SIGTERM or SIGHUP.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::connect::block_on;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table};
+use terminal::parse;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use types::NodeId;
+
+use super::layout::{DEFAULT_PORT, Layout, MAX_NODES, MAX_PORT};
+use super::nodes::{Event, Nodes};
+
+/// Run a cluster of several nodes on this machine, until Ctrl-C.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava dev cluster 3                              brokers on localhost:9092 to 9094, data in ./vltava-cluster
+  vltava dev cluster 5 --port 19092 --dir /tmp/five
+  vltava dev cluster 3 --set num.partitions=6 --json")]
+pub(crate) struct Cluster {
+    /// Number of nodes; each is a broker and a controller [default: as many as the directory has, or 3].
+    #[arg(value_name = "N", value_parser = clap::value_parser!(NodeId).range(1..=i64::from(MAX_NODES)))]
+    nodes: Option<NodeId>,
+    /// Client port of the first node. Controller ports start 100 higher, metrics ports 552 higher, and console
+    /// ports 12 lower.
+    #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT)))]
+    port: u16,
+    /// Directory for the data, configuration and log of every node. The next run uses it again.
+    #[arg(long, default_value = "vltava-cluster", value_name = "DIRECTORY")]
+    dir: PathBuf,
+    /// Set a key of server.properties on every node; may be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
+    set: Vec<(String, String)>,
+    /// Print one JSON document when the cluster is ready.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Cluster {
+    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+        block_on(async {
+            let mut signals = Signals::listen()?;
+            let mut layout = Layout::plan(&self.dir, self.nodes, self.port, self.set.clone())?;
+            layout.add_registry().await;
+            layout.add_consoles().await;
+            let _lock = layout.prepare().await?;
+            let mut nodes = Nodes::new(&layout);
+            let outcome = tokio::select! {
+                outcome = self.supervise(&layout, &mut nodes) => outcome,
+                () = signals.any() => {
+                    terminal::note("stopping…");
+                    Ok(ExitCode::SUCCESS)
+                }
+            };
+            let is_clean = nodes.stop(signals.any()).await;
+            outcome.map(|code| if is_clean { code } else { ExitCode::FAILURE })
+        })
+    }
+
+    /// Starts the nodes and reports their exits. Returns when the start fails or no node is left.
+    async fn supervise(&self, layout: &Layout, nodes: &mut Nodes<'_>) -> Result<ExitCode, Failure> {
+        nodes.start().await?;
+        report(layout, nodes).print(self.json)?;
+        while let Some(event) = nodes.next().await {
+            if let Event::Exited(id, status) = event {
+                terminal::warn(&format!(
+                    "node {id} has exited ({status}); its log is {}\nStart it again with: vltava serve {}",
+                    layout.log(id).display(),
+                    shell_word(&layout.configuration(id).display().to_string()),
+                ));
+            }
+        }
+        terminal::error("every node that this command started has exited");
+        Ok(ExitCode::FAILURE)
+    }
+}
+
+fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
+    let mut table = Table::new(&["NODE", "PID", "ADDRESS", "METRICS", "LOG"]);
+    let mut described = Vec::new();
+    for (id, pid) in nodes.pids() {
+        let (address, log) = (layout.address(id), layout.log(id).display().to_string());
+        let metrics = format!("http://{}/metrics", layout.metrics_address(id));
+        described.push(json!({
+            "node_id": id,
+            "pid": pid,
+            "address": address,
+            "controller_address": layout.controller_address(id),
+            "metrics": metrics,
+            "console": layout.console_url(id),
+            "configuration": layout.configuration(id).display().to_string(),
+            "log": log,
+        }));
+        table.row([id.to_string(), pid.to_string(), address, metrics, log]);
+    }
+    let bootstrap = layout.ids().map(|id| layout.address(id)).collect::<Vec<_>>().join(",");
+    let mut report = Report::new();
+    report.line(format!("Vltava {}, cluster {}", env!("CARGO_PKG_VERSION"), layout.cluster_id()));
+    let registry = layout.registry_url().map(|url| format!("schema.registry.url={url}\n"));
+    report.lines(format!("bootstrap.servers={bootstrap}\n{}", registry.unwrap_or_default()));
+    // Not fitted to the terminal: a truncated path cannot be copied.
+    report.data(table.text(None));
+    if let Some(url) = layout.ids().find_map(|id| layout.console_url(id)) {
+        report.line(format!("Open the console: {url}"));
+    }
+    report.line("Stop with Ctrl-C.");
+    report.set("cluster_id", layout.cluster_id());
+    report.set("bootstrap_servers", bootstrap);
+    report.set("schema_registry_url", layout.registry_url());
+    report.set("nodes", Value::Array(described));
+    report
+}
+
+/// Quotes the text if a shell would split or expand it.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// The signals that stop the cluster.
+struct Signals([Signal; 3]);
+
+impl Signals {
+    fn listen() -> std::io::Result<Signals> {
+        Ok(Signals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?]))
+    }
+
+    async fn any(&mut self) {
+        let [interrupt, terminate, hangup] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_with_shell_syntax_is_quoted() {
+        assert_eq!(shell_word("vltava-cluster/node-1/server.properties"), "vltava-cluster/node-1/server.properties");
+        assert_eq!(shell_word("Eva's data/x"), r"'Eva'\''s data/x'");
+    }
+}

@@ -1,0 +1,93 @@
+//! `vltava serve --check`: what a start would do, or why it would fail.
+
+use broker::{DirectoryPreview, Preview, ServerOptions, preview_beside};
+use config::Warning;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+use super::roles;
+
+const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
+
+/// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
+/// node. No other node is contacted.
+pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
+    let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    told.iter().for_each(|warning| terminal::warn(warning));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut in_use = Vec::new();
+    let preview = runtime.block_on(preview_beside(options, &mut in_use));
+    // A host name that is still being looked up must not keep the program.
+    runtime.shutdown_background();
+    let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
+    preview.warnings.iter().for_each(|warning| terminal::warn(warning));
+    if !in_use.is_empty() {
+        return Err(Failure::all(in_use.iter().map(ToString::to_string).chain([ONLY_IN_USE.to_owned()])));
+    }
+    told.extend(preview.warnings.iter().cloned());
+    let mut report = Report::new();
+    describe(&preview, options, &mut report);
+    report.set("warnings", told);
+    Ok(report)
+}
+
+fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
+    let settings = &options.settings;
+    report.line("The configuration is valid. `vltava serve` would");
+    let mut listeners = Vec::new();
+    for (name, address) in &preview.listeners {
+        report.line(format!("  listen       {address} ({name})"));
+        listeners.push(json!({ "name": name, "address": address.to_string() }));
+    }
+    if let Some(metrics) = preview.metrics {
+        report.line(format!("  metrics      http://{metrics}/metrics"));
+    }
+    let mut directories = Vec::new();
+    for (path, found) in &preview.directories {
+        let (state, space, failure) = match found {
+            DirectoryPreview::There(Some(space)) => {
+                (format!("{} GiB free of {}", space.available >> 30, space.total >> 30), Some(space), None)
+            }
+            DirectoryPreview::There(None) => ("free space unknown".to_owned(), None, None),
+            DirectoryPreview::Missing => ("would be created".to_owned(), None, None),
+            DirectoryPreview::Offline(reason) => ("would be offline".to_owned(), None, Some(reason)),
+        };
+        report.line(format!("  data         {} ({state})", path.display()));
+        directories.push(json!({
+            "path": path.display().to_string(),
+            "available_bytes": space.map(|space| space.available),
+            "total_bytes": space.map(|space| space.total),
+            "offline": failure,
+        }));
+    }
+    let node = settings.node_id();
+    match (&preview.cluster_id, &options.initial_format) {
+        (Some(cluster), _) => report.line(format!("  cluster      {cluster} (node {node})")),
+        (None, Some(format)) => {
+            report.line(format!(
+                "  cluster      {} (node {node}): the directories would be formatted",
+                format.cluster_id
+            ));
+        }
+        (None, None) => report.line(format!("  cluster      new: the directories would be formatted (node {node})")),
+    }
+    report.line(format!("  roles        {}", roles::names(settings).join(",")));
+    if let Some(quorum) = roles::quorum(settings) {
+        report.line(format!("  quorum       {quorum}, not contacted by this check"));
+    }
+    report.line(format!("  memory       {}", super::start_page::memory(settings)));
+    let mode = settings.get_str("vltava.durability");
+    if settings.is_broker() {
+        report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
+    }
+    report.set("listeners", Value::Array(listeners));
+    report.set("metrics", preview.metrics.map(|metrics| metrics.to_string()));
+    report.set("directories", Value::Array(directories));
+    report.set("cluster_id", preview.cluster_id.clone());
+    report.set("node_id", node);
+    report.set("roles", roles::names(settings));
+    report.set("controllers", roles::controllers(settings));
+    report.set("memory_bytes", settings.get_long("vltava.memory.bytes"));
+    report.set("durability", mode);
+}

@@ -1,0 +1,139 @@
+//! The web console inside a node.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+
+use ::console::{Console, ConsoleConfig};
+use config::{SecurityProtocol, Settings};
+use terminal::exit::Failure;
+use terminal::pairs::set;
+use vltava_http::Listener;
+
+use crate::service::{Listening, Service};
+
+/// The key that turns on the console.
+pub(crate) const LISTENER_KEY: &str = "vltava.console.listener";
+/// Where a node without a configuration file serves the console.
+pub(crate) const DEFAULT_PORT: u16 = 9080;
+
+const TRUST_KEYS: [&str; 4] =
+    ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
+
+type Pairs = Vec<(String, String)>;
+
+/// Whether a node without a configuration file runs the console.
+pub(super) fn is_on_by_default(settings: &Settings) -> bool {
+    settings.explicit(LISTENER_KEY).is_none() && settings.is_broker()
+}
+
+/// Runs the console. It connects to the node when it gets its first request.
+pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
+    Box::pin(async move {
+        let own = service.node.with_prefix("vltava.console.");
+        let mut pairs = service.properties;
+        let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
+        if is_unset("bootstrap.servers") {
+            for (key, value) in connection(&service.node, &service.addresses).iter().filter(|(key, _)| is_unset(key)) {
+                set(&mut pairs, key, value);
+            }
+        }
+        let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
+        let requires_authentication = config.requires_authentication();
+        for (name, listening) in &service.started {
+            let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
+            if requires_authentication && !listening.requires_authentication {
+                terminal::warn(&format!(
+                    "console: it does not use the {name} service, which would give every user all permissions. Connect \
+                     that service to a SASL listener, or set `vltava.console.{key}={url}` to accept this"
+                ));
+            } else {
+                set(&mut pairs, &key, &url);
+            }
+        }
+        let (config, warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+        warnings.iter().for_each(|warning| terminal::warn(&format!("console: {warning}")));
+        let console = Console::start(config).await.map_err(Failure::new)?;
+        // The node may have stopped waiting for the URL.
+        let _ = service.listening.send(Listening { urls: console.urls().join(", "), requires_authentication });
+        // The node drops the sender to stop the service.
+        let _ = service.stop.await;
+        console.stop().await;
+        Ok(())
+    })
+}
+
+/// The key `NAME.url` for a service of this node.
+fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
+    let mut listener = Listener::parse(urls.split(',').next()?).ok()?;
+    if listener.is_wildcard() {
+        listener.host = "localhost".to_owned();
+    }
+    Some((format!("{name}.url"), listener.url()))
+}
+
+/// The keys with which the console connects to this node. If any listener authenticates its clients, the console must
+/// too: an open listener beside it may be one that only other nodes can reach.
+fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs {
+    let listeners = settings.listeners();
+    let of_brokers = || listeners.all.iter().filter(|it| !listeners.is_controller(&it.name));
+    let value = |listener: &config::Listener, key| settings.listener_value(&listener.name, None, key);
+    let with_sasl = of_brokers().filter(|it| it.security_protocol.has_sasl());
+    let with_sasl = with_sasl.min_by_key(|it| it.name == listeners.inter_broker_name);
+    let Some(listener) = with_sasl.or(of_brokers().next()) else { return Vec::new() };
+    let mut pairs = Vec::new();
+    set(&mut pairs, "security.protocol", &listener.security_protocol.to_string());
+    if with_sasl.is_some() {
+        set(&mut pairs, "sasl.enabled.mechanisms", &value(listener, "sasl.enabled.mechanisms").items().join(","));
+    }
+    let wants_certificate = |it: &config::Listener| {
+        it.security_protocol == SecurityProtocol::Ssl && value(it, "ssl.client.auth").text() != Some("none")
+    };
+    if of_brokers().any(wants_certificate) {
+        set(&mut pairs, "http.authentication", "required");
+    }
+    if listener.security_protocol.has_tls() {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        for key in TRUST_KEYS {
+            if let Some(text) = settings.explicit(&format!("{prefix}{key}")).or(settings.explicit(key)) {
+                set(&mut pairs, key, text);
+            }
+        }
+    }
+    // The default of `bootstrap.servers` is the first listener.
+    if of_brokers().next().is_some_and(|first| first.name != listener.name) {
+        set(&mut pairs, "bootstrap.servers", &address_of(settings, addresses, &listener.name).unwrap_or_default());
+    }
+    pairs
+}
+
+/// The advertised address of a listener, which its certificate names, or else the bound one.
+fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
+    let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
+    let advertised = settings.listeners().advertised.iter().find(|it| it.name == name);
+    Some(match advertised.filter(|it| !it.host.is_empty() && it.port != 0) {
+        Some(it) if it.host.contains(':') => format!("[{}]:{}", it.host, it.port),
+        Some(it) => format!("{}:{}", it.host, it.port),
+        None if bound.ip().is_unspecified() => format!("localhost:{}", bound.port()),
+        None => bound.to_string(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn connection_with(second: &str, further: &str) -> String {
+        let listeners = format!("listeners=PLAINTEXT://localhost:1,{second}://localhost:2,CONTROLLER://localhost:3");
+        let (settings, _) = terminal::config_file::load(None, &[listeners, further.to_owned()]).unwrap();
+        let pairs = connection(&settings, &[(second.to_owned(), SocketAddr::from(([127, 0, 0, 1], 2)))]);
+        pairs.iter().map(|(key, value)| format!("{key}={value} ")).collect()
+    }
+
+    #[test]
+    fn an_open_listener_beside_an_authenticating_one_does_not_open_the_console() {
+        let sasl = connection_with("SASL_PLAINTEXT", "sasl.enabled.mechanisms=SCRAM-SHA-256");
+        assert!(sasl.contains("security.protocol=SASL_PLAINTEXT ") && sasl.contains(":2 "), "{sasl}");
+        assert!(connection_with("SSL", "ssl.client.auth=required").contains("http.authentication=required"));
+        assert_eq!(connection_with("SSL", "ssl.client.auth=none"), "security.protocol=PLAINTEXT ");
+    }
+}

@@ -1,0 +1,110 @@
+//! Stops a start in which a variable asks for security and would have no effect.
+
+use config::{SecurityProtocol, Settings, Warning};
+use terminal::exit::Failure;
+
+use super::variables::Variables;
+use super::{Keys, bitnami};
+
+/// A key is about security if one of its words starts with one of these.
+const SECURITY_WORDS: &[&str] = &[
+    "acl",
+    "auth",
+    "cert",
+    "credential",
+    "encrypt",
+    "jaas",
+    "kerberos",
+    "keystore",
+    "ldap",
+    "mtls",
+    "oauth",
+    "passw",
+    "principal",
+    "rbac",
+    "sasl",
+    "scram",
+    "secret",
+    "secur",
+    "ssl",
+    "super",
+    "tls",
+    "truststore",
+    "user",
+];
+
+/// Whether a key or its value names a security feature. An empty value, `none` and `PLAINTEXT` ask for nothing.
+pub(super) fn asks_for_security(key: &str, value: &str) -> bool {
+    let mut words = key.split(['.', '_', '-']);
+    let value = value.trim().to_uppercase();
+    let in_value = ["SASL_", "SSL:", ":SSL", "AUTHORIZER"].iter().any(|word| value.contains(word));
+    !["", "NONE", "PLAINTEXT"].contains(&value.as_str())
+        && (in_value || words.any(|word| SECURITY_WORDS.iter().any(|start| word.starts_with(start))))
+}
+
+/// Fails for security variables that are not understood, and warns of those that no listener uses.
+pub(super) fn check(
+    variables: &Variables,
+    settings: &Settings,
+    chosen: &Keys,
+    warnings: &mut Vec<Warning>,
+) -> Result<(), Failure> {
+    let mut errors = Vec::new();
+    for (name, key, value) in variables.settings() {
+        // A config provider may read the variable, as in `${env:KAFKA_ADMIN_PASSWORD}`.
+        if chosen.values().any(|value| value.contains(&format!(":{name}}}"))) {
+            warnings.retain(|warning| warning.key() != key);
+        } else if asks_for_security(&key, value) {
+            errors.extend(unknown_listener(&key, settings).or_else(|| unknown_key(&key, warnings)).map(|cause| {
+                format!(
+                    "{name} looks like a security setting, but {cause}. The node does not start without it: correct \
+                     or remove the variable (see docs/containers.md)"
+                )
+            }));
+        }
+    }
+    if !errors.is_empty() {
+        return Err(Failure::all(errors));
+    }
+    let first_key = |word: &str| chosen.keys().map(String::as_str).find(|key| key.split('.').any(|it| it == word));
+    let login = bitnami::VARIABLES.iter().copied().find(|name| variables.get(name).is_some());
+    warnings.extend(unused(settings, login.or(first_key("sasl")), "SASL", SecurityProtocol::has_sasl));
+    warnings.extend(unused(settings, first_key("ssl"), "TLS", SecurityProtocol::has_tls));
+    Ok(())
+}
+
+fn unknown_key(key: &str, warnings: &[Warning]) -> Option<String> {
+    warnings.iter().find_map(|warning| match warning {
+        Warning::Unknown { key: unknown, nearest } if unknown == key => {
+            let hint = nearest.map(|nearest| format!(" (did you mean {nearest}?)")).unwrap_or_default();
+            Some(format!("{key} is not a configuration key{hint}"))
+        }
+        _ => None,
+    })
+}
+
+fn unknown_listener(key: &str, settings: &Settings) -> Option<String> {
+    let (rest, listeners) = (key.strip_prefix("listener.name.")?, settings.listeners());
+    let is_split = |name: &str| {
+        name.contains(['_', '-']) && rest.starts_with(&format!("{}.", name.to_lowercase().replace(['_', '-'], ".")))
+    };
+    if let Some(listener) = listeners.all.iter().find(|listener| is_split(&listener.name)) {
+        let spelled = listener.name.replace('_', "__").replace('-', "___");
+        return Some(format!("the listener {} must be written as {spelled} in a variable's name", listener.name));
+    }
+    let name = rest.split('.').next()?.to_uppercase();
+    // The default protocol map has the four protocols as names, whether or not the node listens on them.
+    let is_mapped =
+        settings.explicit("listener.security.protocol.map").is_some() && listeners.protocol_of(&name).is_some();
+    let is_known = is_mapped || listeners.is_controller(&name) || listeners.all.iter().any(|it| it.name == name);
+    (!is_known).then(|| format!("there is no listener {name}"))
+}
+
+fn unused(settings: &Settings, key: Option<&str>, feature: &str, has: fn(SecurityProtocol) -> bool) -> Option<Warning> {
+    let listeners = settings.listeners();
+    let names = listeners.all.iter().map(|listener| &listener.name).chain(&listeners.controller_names);
+    let is_used = names.filter_map(|name| listeners.protocol_of(name)).any(has);
+    let advice =
+        format!("no listener uses {feature}, so clients connect without it; check listener.security.protocol.map");
+    key.filter(|_| !is_used).map(|key| Warning::Doubtful { key: key.to_owned(), advice })
+}

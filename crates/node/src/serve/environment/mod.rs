@@ -1,0 +1,68 @@
+//! `vltava serve --from-env`: the variables of Kafka's container images (Apache, Confluent and Bitnami).
+//!
+//! ```text
+//!  built-in defaults < --default < the file < KAFKA_* < KAFKA_CFG_* < --set
+//! ```
+
+mod bitnami;
+mod defaults;
+mod formatting;
+mod guard;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use broker::ServerOptions;
+use config::{Settings, Warning};
+use terminal::config_file;
+use terminal::exit::Failure;
+
+use variables::Variables;
+
+/// Testcontainers waits for one of these two sentences of Apache Kafka's log, depending on its language.
+pub(super) const STARTED_LINE: &str = "Transitioning from RECOVERY to RUNNING. Kafka Server started.\n";
+
+/// Configuration keys and their values.
+type Keys = BTreeMap<String, String>;
+
+/// The options of a node that is configured by the environment, and that formats empty directories.
+pub(super) fn load(
+    file: Option<&Path>,
+    set: &[String],
+    default: &[String],
+) -> Result<(ServerOptions, Vec<Warning>), Failure> {
+    let variables = Variables::of_process();
+    let (mut pairs, mut warnings) = file.map(config_file::read).transpose()?.unwrap_or_default();
+    pairs.extend(variables.pairs(&mut warnings)?);
+    pairs.extend(config_file::arguments("--set", set)?);
+    let chosen: Keys = pairs.into_iter().collect();
+
+    let mut keys = defaults::for_keys(&chosen, variables.is_bitnami());
+    keys.extend(config_file::arguments("--default", default)?);
+    keys.extend(chosen.clone());
+    let (settings, more) = config_file::check(keys.into_iter().collect(), &mut warnings)?;
+    let mut more: Vec<Warning> = more.into_iter().filter(|warning| chosen.contains_key(warning.key())).collect();
+    guard::check(&variables, &settings, &chosen, &mut more)?;
+    warnings.extend(more);
+
+    let mut derived = bitnami::logins(&variables, &settings)?;
+    derived.extend(defaults::for_internal_topics(&settings, variables.is_bitnami(), &mut warnings));
+    derived.retain(|key, _| settings.explicit(key).is_none());
+    let settings = settings.overlaid(&derived, &Keys::new()).map_err(Failure::all)?;
+    let options = ServerOptions {
+        formats_itself: true,
+        initial_format: Some(formatting::plan(&variables, &settings)?),
+        metrics_port_is_default: !chosen.contains_key("vltava.metrics.listener"),
+        ..ServerOptions::new(settings)
+    };
+    Ok((options, warnings))
+}
+
+/// A warning that names the variables which `--from-env` would read, for a node that starts without that flag.
+pub(super) fn ignored(settings: &Settings) -> Option<Warning> {
+    let variables = Variables::of_process();
+    let names = variables.without_effect_on(settings);
+    let advice = "ignored, because `vltava serve` reads these environment variables only with --from-env".to_owned();
+    (!names.is_empty()).then(|| Warning::Doubtful { key: names.join(", "), advice })
+}

@@ -1,0 +1,115 @@
+//! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
+
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use broker::Server;
+use config::{SecurityProtocol, Settings};
+use terminal::exit::Failure;
+use tokio::sync::oneshot;
+
+use crate::service::Service;
+
+/// How long a node waits for a service to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The most threads that run the tasks of one service.
+const MAX_THREADS: usize = 4;
+
+/// Runs a service until `Service::stop` completes.
+pub(crate) type Run = fn(Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
+
+/// The services. `vltava.NAME.listener` turns one on. The console is last, because it needs the others' URLs.
+const SERVICES: &[(&str, Run)] = &[
+    ("connect", crate::worker::serve::in_node),
+    ("registry", crate::registry::in_node),
+    ("console", super::console::in_node),
+];
+
+/// The services that run.
+#[derive(Default)]
+pub(super) struct Services {
+    /// The name and the URL of each.
+    pub(super) addresses: Vec<(&'static str, String)>,
+    stops: Vec<oneshot::Sender<()>>,
+    ends: Vec<oneshot::Receiver<()>>,
+}
+
+impl Services {
+    /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
+    pub(super) fn start(server: &Server, settings: &Settings, file: Option<&Path>) -> Services {
+        let (mut services, mut started) = (Services::default(), Vec::new());
+        for (name, run) in SERVICES {
+            let Some(properties) = properties(name, server, settings) else { continue };
+            let ((listening, address), (stop, stopped), (end, ended)) =
+                (mpsc::channel(), oneshot::channel(), oneshot::channel());
+            let service = Service {
+                properties,
+                node: settings.clone(),
+                addresses: server.addresses().to_vec(),
+                started: started.clone(),
+                file: file.map(Into::into),
+                listening,
+                stop: stopped,
+            };
+            let thread = runtime::spawn_thread(name, move || {
+                if let Err(failure) = run_on_own_threads(name, *run, service) {
+                    terminal::warn(&format!("the node runs without its {name} service: {failure}"));
+                }
+                drop::<oneshot::Sender<()>>(end);
+            });
+            if let Err(error) = thread {
+                terminal::warn(&format!("the node runs without its {name} service: {error}"));
+            }
+            if let Ok(listening) = address.recv_timeout(STOP_TIMEOUT) {
+                services.addresses.push((*name, listening.urls.clone()));
+                started.push((*name, listening));
+            }
+            services.stops.push(stop);
+            services.ends.push(ended);
+        }
+        services
+    }
+
+    /// Stops the services while the broker still serves them.
+    pub(super) async fn stop(self) {
+        drop(self.stops);
+        for ended in self.ends {
+            // The sender is dropped at the end, so both results mean the same.
+            let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
+        }
+    }
+}
+
+fn run_on_own_threads(name: &str, run: Run, service: Service) -> Result<(), Failure> {
+    let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
+    let result = runtime.block_on(run(service));
+    runtime.shutdown_background();
+    result
+}
+
+/// The properties of a service, if it is turned on.
+fn properties(name: &str, server: &Server, settings: &Settings) -> Option<Vec<(String, String)>> {
+    let listener = Some(settings.get_str(&format!("vltava.{name}.listener"))).filter(|it| !it.is_empty())?;
+    let url = if listener.contains("://") { listener.to_owned() } else { format!("http://{listener}") };
+    let mut own = settings.with_prefix(&format!("vltava.{name}."));
+    own.retain(|(key, _)| key != "listener");
+    let mut pairs = vec![("listeners".to_owned(), url)];
+    if let Some((address, protocol)) = own_listener(server, settings)
+        && !own.iter().any(|(key, _)| matches!(key.as_str(), "bootstrap.servers" | "kafkastore.bootstrap.servers"))
+    {
+        pairs.push(("bootstrap.servers".to_owned(), address));
+        pairs.push(("security.protocol".to_owned(), protocol.to_string()));
+    }
+    pairs.extend(own);
+    Some(pairs)
+}
+
+/// The node's first listener for clients.
+fn own_listener(server: &Server, settings: &Settings) -> Option<(String, SecurityProtocol)> {
+    let address = server.address()?;
+    let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
+    let protocol = settings.listeners().protocol_of(name)?;
+    Some((server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
+}

@@ -1,0 +1,114 @@
+//! What a node says when it is up: where it is, where its data is, and how to send a first record.
+
+use std::fmt::Display;
+
+use broker::Server;
+use config::{SecurityProtocol, Settings, Warning};
+
+use super::roles;
+use crate::service::READY_LINE;
+
+/// Warnings that are printed one by one; the rest is counted.
+const MAX_WARNINGS: usize = 20;
+
+pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], services: &[(&str, String)]) {
+    for warning in warnings.iter().take(MAX_WARNINGS) {
+        terminal::warn(&warning.to_string());
+    }
+    if warnings.len() > MAX_WARNINGS {
+        terminal::warn(&format!("and {} more settings that have no effect", warnings.len() - MAX_WARNINGS));
+    }
+    for (path, reason) in server.offline_directories() {
+        terminal::warn(&format!("log directory {} is offline, and so are its partitions: {reason}", path.display()));
+    }
+    for feature in server.unserved_features() {
+        terminal::warn(&format!("the cluster has finalized {feature}, which this version does not support yet"));
+    }
+    let width = server.addresses().iter().map(|(name, _)| name.len()).fold("durability".len(), usize::max);
+    let row = |name: &str, value: &dyn Display| format!("  {name:<width$} {value}");
+    let mut page = vec![format!("Vltava {}", env!("CARGO_PKG_VERSION"))];
+    page.extend(server.addresses().iter().map(|(name, address)| row(&name.to_lowercase(), address)));
+    if let Some(metrics) = server.metrics_address() {
+        page.push(row("metrics", &format!("http://{metrics}/metrics")));
+    }
+    page.extend(services.iter().map(|(name, url)| row(name, url)));
+    page.push(row("data", &roles::directories(settings).join(", ")));
+    page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
+    page.push(row("roles", &roles::names(settings).join(",")));
+    page.extend(roles::quorum(settings).map(|quorum| row("quorum", &quorum)));
+    page.push(row("memory", &memory(settings)));
+    if settings.is_broker() {
+        page.push(row("durability", &durability(settings.get_str("vltava.durability"))));
+    }
+    page.push(String::new());
+    if let Some(lines) = first_record(server, settings) {
+        page.extend(["Send a first record:".to_owned(), lines]);
+    } else if let Some(line) = describe_quorum(server, settings) {
+        page.extend([
+            "This node is a controller only: clients connect to a broker. Describe the quorum:".to_owned(),
+            line,
+        ]);
+    }
+    page.push(format!("{READY_LINE}\n"));
+    terminal::tell(&page.join("\n"));
+}
+
+/// The budget of the node.
+pub(super) fn memory(settings: &Settings) -> String {
+    format!("up to {} MiB (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
+}
+
+/// What an acknowledgement is worth.
+pub(super) fn durability(mode: &str) -> &'static str {
+    match mode {
+        "kafka" => {
+            "acks=all does not wait for fsync: records survive a process kill, but a kernel crash or power loss can \
+             lose them"
+        }
+        "synced" => "acks=all waits for fsync: records survive a process kill, a kernel crash and power loss",
+        _ => "acks=all waits for fsync or a second node: records survive one node's kill, kernel crash or power loss",
+    }
+}
+
+/// How to write and read a record over the first listener for clients.
+fn first_record(server: &Server, settings: &Settings) -> Option<String> {
+    let address = server.address()?;
+    let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
+    let protocol = settings.listeners().all.iter().find(|it| it.name == *name)?.security_protocol;
+    // Where the node listens may be no address to connect to, such as [::].
+    Some(example(&server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
+}
+
+/// How to query a controller-only node.
+fn describe_quorum(server: &Server, settings: &Settings) -> Option<String> {
+    let (name, address) = server.addresses().first()?;
+    let listener = settings.listeners().all.iter().find(|it| it.name == *name)?;
+    let address =
+        if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() };
+    let is_plain = listener.security_protocol == SecurityProtocol::Plaintext;
+    let config = if is_plain { "" } else { " --command-config client.properties" };
+    Some(format!("  vltava quorum describe --bootstrap-controller {address}{config}"))
+}
+
+fn example(address: &str, protocol: SecurityProtocol) -> String {
+    if protocol == SecurityProtocol::Plaintext {
+        return format!("  echo hello | kcat -P -b {address} -t first && kcat -C -b {address} -t first -e");
+    }
+    // The program of this very node needs no further installation; the file holds what a Java client would be given.
+    format!(
+        "  echo hello | vltava produce first --bootstrap-server {address} --command-config client.properties\nIn \
+         client.properties, set security.protocol={protocol} and the related properties: see docs/security.md."
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_that_asks_who_is_there_gets_an_example_with_a_file() {
+        assert!(example("localhost:9092", SecurityProtocol::Plaintext).contains("kcat -P -b localhost:9092"));
+        let secured = example("localhost:9093", SecurityProtocol::SaslSsl);
+        assert!(secured.contains("--command-config") && secured.contains("security.protocol=SASL_SSL"), "{secured}");
+    }
+}

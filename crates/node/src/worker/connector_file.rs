@@ -1,0 +1,72 @@
+//! Reads a connector from a JSON or properties file.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::{config_file, input};
+
+/// A connector's file, with keys on top.
+#[derive(Debug, Args)]
+pub(super) struct ConnectorFile {
+    /// The connector: the JSON body of POST /connectors, a flat JSON object, or a properties file; - reads standard input.
+    #[arg(required_unless_present = "set")]
+    file: Option<PathBuf>,
+    /// Set a key of the connector, overriding the file.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+impl ConnectorFile {
+    /// The connector as `{"name": …, "config": {…}}`.
+    pub(super) fn read(&self) -> Result<Value, Failure> {
+        let mut connector = self.file.as_deref().map_or_else(|| Ok(json!({ "config": {} })), read)?;
+        for (key, value) in config_file::arguments("--set", &self.set)? {
+            if key == "name" {
+                connector["name"] = value.as_str().into();
+            }
+            connector["config"][key] = value.into();
+        }
+        Ok(connector)
+    }
+}
+
+/// The connector in a file as `{"name": …, "config": {…}}`.
+pub(super) fn read(file: &Path) -> Result<Value, Failure> {
+    parse(file, &input::secret_bytes(file)?)
+}
+
+fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
+    let is_json = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+        || config::text::decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'));
+    let document = if is_json {
+        input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
+    } else {
+        let (pairs, warnings) = config::Properties::parse(&file.display().to_string(), bytes)?.configuration();
+        warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
+        pairs.into_iter().collect()
+    };
+    if !document.is_object() {
+        return Err(Failure::new("expected a JSON object with the connector's keys").about(file.display()));
+    }
+    let mut connector = if document["config"].is_object() { document } else { json!({ "config": document }) };
+    if connector["name"].is_null() {
+        connector["name"] = connector["config"]["name"].clone();
+    }
+    Ok(connector)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_three_forms_give_the_same_connector() {
+        let expected = json!({ "name": "a", "config": { "name": "a", "topic": "t" } });
+        for text in ["name=a\r\ntopic = t\n", "\u{feff} {\"name\":\"a\",\"topic\":\"t\"}", &expected.to_string()] {
+            assert_eq!(parse(Path::new("-"), text.as_bytes()).unwrap(), expected);
+        }
+        assert!(parse(Path::new("c.json"), b"[]").unwrap_err().to_string().starts_with("c.json: expected"));
+    }
+}

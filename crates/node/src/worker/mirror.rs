@@ -1,0 +1,92 @@
+//! Runs a dedicated MirrorMaker process: one worker for each flow of an `mm2.properties`.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use connectors::MirrorWorker;
+use observe::Loggers;
+use serde_json::json;
+use terminal::exit::Failure;
+use terminal::pairs::properties;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use vltava_connect::{Mode, Worker, WorkerConfig, WorkerError};
+
+use super::serve::{MAX_THREADS, parse};
+use crate::service::{READY_LINE, StopSignals};
+
+/// Runs the flows into `targets`, or all flows, until a signal arrives or a worker fails.
+pub fn run(file: &Path, targets: &[String]) -> Result<ExitCode, Failure> {
+    let flows = connectors::mirror_workers(&properties(file)?.into_iter().collect(), targets)?;
+    if flows.is_empty() {
+        return Err(Failure::new(format!("no flow writes to {}; change --clusters", targets.join(" or "))));
+    }
+    let loggers = Loggers::start("info")?;
+    let flows = flows.into_iter().map(|flow| Ok((configure(file, &flow, &loggers)?, flow)));
+    let flows = flows.collect::<Result<Vec<_>, Failure>>()?;
+    let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
+    let outcome = runtime.block_on(run_flows(flows));
+    runtime.shutdown_background();
+    outcome.map(|()| ExitCode::SUCCESS)
+}
+
+fn configure(file: &Path, flow: &MirrorWorker, loggers: &Loggers) -> Result<WorkerConfig, Failure> {
+    let pairs = flow.worker.clone().into_iter().collect();
+    let mut config = parse(Mode::Distributed, pairs).map_err(|failure| failure.about(&flow.name))?;
+    config.properties_file = Some(file.to_owned());
+    config.loggers = loggers.clone();
+    config.connector_key_files = flow.key_files();
+    Ok(config)
+}
+
+async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failure> {
+    let mut signals = StopSignals::listen()?;
+    let mut started = Vec::new();
+    let mut lines = String::new();
+    for (config, flow) in flows {
+        let worker = Worker::start(config, super::plugins()).await;
+        let worker = worker.map_err(|error| Failure::new(error).about(&flow.name))?;
+        lines += &format!("  {}  {}\n", flow.name, worker.url());
+        started.push((worker, flow));
+    }
+    terminal::tell(&format!("Vltava MirrorMaker {}\n{lines}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION")));
+
+    let stop = watch::Sender::new(false);
+    let mut running = JoinSet::new();
+    for (worker, flow) in started {
+        running.spawn(run_flow(worker, flow, stop.subscribe()));
+    }
+    let outcome = tokio::select! {
+        Some(ended) = running.join_next() => Err(Failure::new(match ended {
+            Ok(failure) => failure.unwrap_or_default(),
+            Err(panic) => panic.to_string(),
+        })),
+        () = signals.any() => Ok(()),
+    };
+    terminal::note("stopping…");
+    stop.send_replace(true);
+    tokio::select! {
+        () = async { while running.join_next().await.is_some() {} } => outcome,
+        () = signals.any() => Err(Failure::new("MirrorMaker was stopped before it had committed its offsets")),
+    }
+}
+
+/// Runs one worker until `stop`. Returns its failure if it ends before that.
+async fn run_flow(worker: Worker, flow: MirrorWorker, mut stop: watch::Receiver<bool>) -> Option<String> {
+    let failure = tokio::select! {
+        error = create_and_watch(&worker, &flow) => Some(format!("{}: {error}", flow.name)),
+        _ = stop.changed() => None,
+    };
+    worker.stop().await;
+    failure
+}
+
+async fn create_and_watch(worker: &Worker, flow: &MirrorWorker) -> WorkerError {
+    for connector in &flow.connectors {
+        if let Err(error) = worker.create_connector(json!(connector)).await {
+            return error;
+        }
+    }
+    worker.failed().await
+}

@@ -1,0 +1,241 @@
+//! A client of Connect's REST API. It works with Apache Kafka's workers too.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::{Method, StatusCode, Url};
+use serde_json::Value;
+use terminal::connect::block_on;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs::read;
+use terminal::password;
+use tls::rustls;
+use tokio::time::Instant;
+
+const DEFAULT_URL: &str = "http://localhost:8083";
+const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
+const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
+/// The wait before a request is repeated that has met a rebalance or a starting worker.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Which worker to call, and as whom.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Worker")]
+pub(super) struct Endpoint {
+    /// The URL of any worker of the group [default: $VLTAVA_CONNECT_URL, or http://localhost:8083].
+    #[arg(long)]
+    url: Option<String>,
+    /// Authenticate as this user.
+    #[arg(long, value_name = "NAME", requires = "password")]
+    user: Option<String>,
+    /// Read the password from the first line of this file; - reads standard input.
+    #[arg(long, value_name = "FILE", group = "password", requires = "user")]
+    password_file: Option<PathBuf>,
+    /// Read the password from this environment variable.
+    #[arg(long, value_name = "VARIABLE", group = "password", requires = "user")]
+    password_env: Option<String>,
+    /// Trust the CA certificates in this PEM file instead of the system's.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Authenticate with the certificate chain in this PEM file.
+    #[arg(long, value_name = "FILE", requires = "key_file")]
+    cert_file: Option<PathBuf>,
+    /// The PEM file with the certificate's private key.
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
+    /// Timeout for a request with its retries, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 90_000, value_parser = clap::value_parser!(u32).range(1..))]
+    timeout_ms: u32,
+}
+
+impl Endpoint {
+    /// Runs a subcommand with a client of the worker.
+    pub(super) fn run(
+        &self,
+        verb: impl AsyncFnOnce(&Rest, &mut Report) -> Result<(), Failure>,
+    ) -> Result<Report, Failure> {
+        let (rest, mut report) = (self.client()?, Report::new());
+        block_on(verb(&rest, &mut report))?;
+        Ok(report)
+    }
+
+    fn client(&self) -> Result<Rest, Failure> {
+        let variable = || std::env::var_os(URL_VARIABLE)?.into_string().ok().filter(|url| !url.is_empty());
+        let url = self.url.clone().or_else(variable).unwrap_or_else(|| DEFAULT_URL.to_owned());
+        let base = Url::parse(&if url.contains("://") { url } else { format!("http://{url}") }).ok();
+        let base = base.filter(|url| ["http", "https"].contains(&url.scheme()) && url.password().is_none());
+        let base =
+            base.ok_or_else(|| Failure::usage(format!("--url must look like {DEFAULT_URL}, without a password")))?;
+        let login = match &self.user {
+            Some(user) => Some((user.clone(), self.password()?)),
+            None => None,
+        };
+        let builder = reqwest::Client::builder().tls_backend_preconfigured(self.tls(&base)?);
+        let http = builder.no_proxy().redirect(reqwest::redirect::Policy::none()).build()?;
+        Ok(Rest { http, base, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
+    }
+
+    fn password(&self) -> Result<String, Failure> {
+        match (&self.password_file, self.password_env.as_deref().unwrap_or_default()) {
+            (Some(file), _) => password::in_file(file),
+            (None, name) => std::env::var_os(name).and_then(|value| value.into_string().ok()).ok_or_else(|| {
+                Failure::new(format!("the environment variable {name} is not set or is not valid UTF-8"))
+            }),
+        }
+    }
+
+    fn tls(&self, url: &Url) -> Result<rustls::ClientConfig, Failure> {
+        if url.scheme() == "http" {
+            if self.ca_file.is_some() || self.cert_file.is_some() {
+                return Err(Failure::usage("--ca-file and --cert-file need a URL that begins with https://"));
+            }
+            // reqwest needs TLS settings even for plain HTTP. These trust no server.
+            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+            let builder =
+                rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+            return Ok(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth());
+        }
+        let mut keys = BTreeMap::new();
+        for (store, key, file) in [
+            ("ssl.truststore", "certificates", &self.ca_file),
+            ("ssl.keystore", "certificate.chain", &self.cert_file),
+            ("ssl.keystore", "key", &self.key_file),
+        ] {
+            if let Some(file) = file {
+                keys.extend([(format!("{store}.type"), "PEM".to_owned()), (format!("{store}.{key}"), text(file)?)]);
+            }
+        }
+        let system_roots = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
+        Ok(Arc::unwrap_or_clone(vltava_http::peer_tls(&keys, system_roots)?))
+    }
+}
+
+fn text(file: &Path) -> Result<String, Failure> {
+    let bytes = read(file)?;
+    Ok(config::text::decode(&bytes).map_err(|error| Failure::new(error).about(file.display()))?.to_string())
+}
+
+/// Replaces the REST routes in a worker's message by subcommands. `path` is that of the rejected request.
+fn with_subcommands(path: &[&str], message: &str) -> String {
+    match path {
+        ["connectors"] if message.starts_with("Connector ") && message.ends_with(" already exists") => {
+            format!("{message}; use --replace to replace its configuration")
+        }
+        ["connectors", name, "offsets"] if message.starts_with("Connectors must be in the STOPPED state") => {
+            format!("only the offsets of a STOPPED connector can change; run `vltava connect stop {name}` first")
+        }
+        ["connector-plugins", name, "config"] if message.starts_with("Unknown plugin") => {
+            format!("unknown plug-in {name}; `vltava connect plugins` lists the plug-ins")
+        }
+        _ => without_validation_route(message).to_owned(),
+    }
+}
+
+/// The message about an invalid configuration lists all errors, and then names a REST route that has them too.
+pub(super) fn without_validation_route(message: &str) -> &str {
+    message.rsplit_once("\nYou can also find the above list of errors").map_or(message, |(errors, _)| errors)
+}
+
+pub(super) struct Rest {
+    http: reqwest::Client,
+    base: Url,
+    login: Option<(String, String)>,
+    timeout: Duration,
+}
+
+impl Rest {
+    pub(super) async fn get(&self, path: &[&str], query: &str) -> Result<Value, Failure> {
+        self.call(Method::GET, path, query, None).await
+    }
+
+    /// Returns the body of a successful response, which is null if it is empty.
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Failure> {
+        // A URL's path would lose these, and the request would go to another resource.
+        if let Some(name) = path.iter().find(|segment| matches!(**segment, "" | "." | "..")) {
+            return Err(Failure::usage(format!("`{name}` is not a valid name")));
+        }
+        let mut url = self.base.clone();
+        url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().extend(path));
+        url.set_query(Some(query).filter(|query| !query.is_empty()));
+        let deadline = Instant::now() + self.timeout;
+        let mut is_waiting = false;
+        loop {
+            let (status, response) = self.send(&method, &url, body, deadline).await?;
+            let message = response["message"].as_str().unwrap_or_default();
+            let is_transient = status == StatusCode::SERVICE_UNAVAILABLE
+                || (status == StatusCode::CONFLICT && message.contains("rebalance") && !message.contains("exists"));
+            if status.is_success() {
+                return Ok(response);
+            } else if !is_transient || Instant::now() + 2 * RETRY_DELAY >= deadline {
+                return Err(self.rejection(status, &with_subcommands(path, message)));
+            } else if !std::mem::replace(&mut is_waiting, true) {
+                terminal::note(&format!("waiting for the worker: {}", terminal::visible(message)));
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn send(
+        &self,
+        method: &Method,
+        url: &Url,
+        body: Option<&Value>,
+        deadline: Instant,
+    ) -> Result<(StatusCode, Value), Failure> {
+        let mut request = self.http.request(method.clone(), url.clone()).timeout(deadline - Instant::now());
+        request = request.header("content-type", "application/json").header("accept", "application/json");
+        if let Some((user, password)) = &self.login {
+            request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.body(body.to_string());
+        }
+        let mut response = request.send().await.map_err(|error| self.unreachable(&error))?;
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(&error))? {
+            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
+                return Err(Failure::new(format!(
+                    "the response is larger than the limit of {MAX_RESPONSE_BYTES} bytes"
+                )));
+            }
+            bytes.extend(&chunk);
+        }
+        match serde_json::from_slice(&bytes) {
+            Ok(body) => Ok((response.status(), body)),
+            Err(_) if bytes.is_empty() || !response.status().is_success() => Ok((response.status(), Value::Null)),
+            Err(_) => Err(Failure::new(format!("{} does not respond with JSON; is it a Connect worker?", self.base))),
+        }
+    }
+
+    fn unreachable(&self, error: &reqwest::Error) -> Failure {
+        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        let remedy = match () {
+            () if error.is_timeout() => "raise --timeout-ms, or check the worker's log",
+            () if cause.contains("certificate") => "name the worker's CA with --ca-file",
+            () => "start one with `vltava connect serve`, or name another with --url",
+        };
+        Failure::new(format!("no response from the Connect worker at {}: {cause}; {remedy}", self.base))
+    }
+
+    fn rejection(&self, status: StatusCode, message: &str) -> Failure {
+        let message = message.lines().map(terminal::visible).collect::<Vec<_>>().join("\n");
+        Failure::new(match status {
+            StatusCode::UNAUTHORIZED if self.login.is_none() => {
+                "the worker requires authentication; use --user with --password-file or --password-env".to_owned()
+            }
+            _ if message.is_empty() => format!("{} responded with {status}", self.base),
+            _ => message,
+        })
+    }
+}

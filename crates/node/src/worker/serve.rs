@@ -1,0 +1,209 @@
+//! Runs a worker: `vltava connect serve`, Kafka's `connect-distributed` and `connect-standalone`, and the worker in a node.
+
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use observe::Loggers;
+use serde_json::{Value, json};
+use terminal::config_file;
+use terminal::exit::Failure;
+use terminal::pairs::{Pairs, default, properties, set, value};
+use vltava_connect::{Mode, Worker, WorkerConfig};
+
+use super::connector_file;
+use super::rest::without_validation_route;
+use crate::service::{Listening, READY_LINE, Service, StopSignals};
+
+/// The most threads that run tasks.
+pub(super) const MAX_THREADS: usize = 16;
+
+/// Start a Connect worker.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect serve                           a worker for localhost:9092, with its REST API on localhost:8083
+  vltava connect serve worker.properties         a worker with Apache Kafka's configuration file
+  vltava connect serve --set bootstrap.servers=kafka:9092 --set listeners=http://localhost:8084
+  vltava connect serve --standalone --connector source.json")]
+pub struct Serve {
+    /// An unmodified properties file of Apache Kafka's worker.
+    file: Option<PathBuf>,
+    /// Set a configuration key, overriding the file.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Keep connectors in memory and source offsets in a file, instead of in Kafka topics.
+    #[arg(long)]
+    standalone: bool,
+    /// Create or replace the connector in this JSON or properties file at the start; may be repeated.
+    #[arg(long = "connector", value_name = "FILE")]
+    connectors: Vec<PathBuf>,
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,vltava_connect=debug`.
+    #[arg(long, default_value = "info", value_name = "FILTER")]
+    log: String,
+}
+
+impl Serve {
+    /// A worker for one of Kafka's scripts.
+    pub fn of(file: PathBuf, standalone: bool, connectors: Vec<PathBuf>) -> Serve {
+        Serve { file: Some(file), set: Vec::new(), standalone, connectors, log: "info".to_owned() }
+    }
+
+    /// Runs the command.
+    pub fn run(self, as_json: bool) -> Result<ExitCode, Failure> {
+        let mode = if self.standalone { Mode::Standalone } else { Mode::Distributed };
+        let mut config = load(mode, self.file.clone(), &self.set)?;
+        let connectors = self.connectors.iter().map(|file| Ok((file.as_path(), connector_file::read(file)?)));
+        let connectors = connectors.collect::<Result<Vec<_>, Failure>>()?;
+        // They may contain secrets.
+        config.denied_paths.extend(self.connectors.iter().cloned());
+        config.loggers = Loggers::start(&self.log)?;
+        let runtime = runtime::serving_threads("connect", MAX_THREADS, Duration::ZERO)?;
+        let outcome = runtime.block_on(async {
+            let mut signals = StopSignals::listen()?;
+            let worker = tokio::select! {
+                worker = Worker::start(config, super::plugins()) => worker?,
+                () = signals.any() => return Ok(()),
+            };
+            announce(&worker, self.standalone, as_json);
+            let outcome = tokio::select! {
+                failure = create_and_watch(&worker, connectors) => Err(failure),
+                () = signals.any() => Ok(()),
+            };
+            terminal::note("stopping…");
+            tokio::select! {
+                () = worker.stop() => outcome,
+                () = signals.any() => Err(Failure::new("the worker was stopped before it had committed its offsets")),
+            }
+        });
+        runtime.shutdown_background();
+        outcome.map(|()| ExitCode::SUCCESS)
+    }
+}
+
+/// The configuration in a worker's file, with `KEY=VALUE` pairs on top.
+pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> Result<WorkerConfig, Failure> {
+    let mut pairs = file.as_deref().map(properties).transpose()?.unwrap_or_default();
+    for (key, value) in config_file::arguments("--set", overrides)? {
+        set(&mut pairs, &key, &value);
+    }
+    terminal::login_file::add_to_client(&mut pairs)?;
+    let mut config = parse(mode, pairs)?;
+    config.denied_paths.extend(terminal::login_file::path());
+    config.properties_file = file;
+    Ok(config)
+}
+
+pub(super) fn parse(mode: Mode, pairs: Pairs) -> Result<WorkerConfig, Failure> {
+    let (config, warnings) = WorkerConfig::from_properties(mode, pairs)?;
+    warnings.iter().for_each(|warning| terminal::warn(warning));
+    Ok(config)
+}
+
+fn announce(worker: &Worker, standalone: bool, as_json: bool) {
+    let (url, version) = (worker.url(), env!("CARGO_PKG_VERSION"));
+    let mode = if standalone { "standalone" } else { "distributed" };
+    if as_json {
+        return terminal::tell(&format!("{}\n", json!({ "url": url, "mode": mode, "version": version })));
+    }
+    let flag = if worker.address().port() == 8083 && url.starts_with("http:") {
+        String::new()
+    } else {
+        format!(" --url {url}")
+    };
+    terminal::tell(&format!(
+        "Vltava Connect {version}\n  rest  {url}\n  mode  {mode}\n\nCreate a connector:\n  vltava connect create \
+         connector.json{flag}\n\n{READY_LINE}\n"
+    ));
+}
+
+/// Creates the connectors of the command line. It returns only if one is rejected or the worker fails.
+async fn create_and_watch(worker: &Worker, connectors: Vec<(&Path, Value)>) -> Failure {
+    for (file, connector) in connectors {
+        if let Err(error) = worker.create_connector(connector).await {
+            return Failure::new(without_validation_route(&error.to_string())).about(file.display());
+        }
+    }
+    worker.failed().await.into()
+}
+
+/// Runs the worker of a node that has `vltava.connect.listener`.
+pub(crate) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {
+    Box::pin(async move {
+        let denied = files_of_node(&service);
+        let mut config = parse(Mode::Distributed, with_task_security(service.properties))?;
+        config.denied_paths = denied;
+        // The terminal stops a background process that reads from it, and that would stop the broker.
+        config.allows_standard_streams = false;
+        let requires_authentication = config.requires_authentication();
+        let worker = Worker::start(config, super::plugins()).await?;
+        let _ = service.listening.send(Listening { urls: worker.url().to_owned(), requires_authentication });
+        let outcome = tokio::select! {
+            error = worker.failed() => Err(error.into()),
+            _ = service.stop => Ok(()),
+        };
+        worker.stop().await;
+        outcome
+    })
+}
+
+/// In a node, the tasks' clients connect as the worker does, unless they have a `security.protocol` of their own.
+fn with_task_security(mut pairs: Pairs) -> Pairs {
+    let is_security_key = |key: &str| ["security.", "ssl.", "sasl."].iter().any(|prefix| key.starts_with(prefix));
+    let security: Pairs = pairs.iter().filter(|(key, _)| is_security_key(key)).cloned().collect();
+    for client in ["producer", "consumer"] {
+        if value(&pairs, &format!("{client}.security.protocol")).is_none() {
+            security.iter().for_each(|(key, value)| default(&mut pairs, &format!("{client}.{key}"), value));
+        }
+    }
+    pairs
+}
+
+/// The node's log directories, its configuration, and the files that the configuration names.
+fn files_of_node(service: &Service) -> Vec<PathBuf> {
+    let node = &service.node;
+    let mut files: Vec<PathBuf> = node.log_dirs().iter().map(PathBuf::from).collect();
+    files.push(node.metadata_log_dir().into());
+    let is_file_key = |key: &str| key.ends_with(".location") || key.ends_with(".file");
+    let named =
+        node.with_prefix("").into_iter().filter(|(key, _)| is_file_key(key) && !key.starts_with("vltava.connect."));
+    files.extend(named.map(|(_, file)| file.into()));
+    files.extend(terminal::login_file::path());
+    if let Some(file) = &service.file {
+        files.push(file.clone());
+        let written = config_file::read(file).map(|(pairs, _)| pairs).unwrap_or_default();
+        let own = written.iter().filter(|(key, _)| !key.starts_with("vltava.connect."));
+        files.extend(own.flat_map(|(_, value)| provided_files(value)));
+    }
+    files.retain(|file| !file.as_os_str().is_empty());
+    files
+}
+
+/// The paths in the placeholders `${provider:path:key}` of a value. The key names a file if the path is a directory.
+fn provided_files(value: &str) -> impl Iterator<Item = PathBuf> {
+    value.split("${").skip(1).filter_map(|rest| {
+        let (path, key) = rest.split_once('}')?.0.split_once(':')?.1.split_once(':')?;
+        Some(if Path::new(path).is_dir() { Path::new(path).join(key) } else { path.into() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_in_a_node_use_the_workers_login_unless_they_have_their_own() {
+        let given =
+            [("security.protocol", "SASL_SSL"), ("sasl.mechanism", "PLAIN"), ("consumer.security.protocol", "SSL")];
+        let pairs = with_task_security(given.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+        assert_eq!(value(&pairs, "producer.sasl.mechanism"), Some("PLAIN"));
+        assert_eq!(value(&pairs, "consumer.sasl.mechanism"), None);
+    }
+
+    #[test]
+    fn files_of_config_providers_are_found() {
+        let found: Vec<PathBuf> = provided_files("a ${env:X} ${file:secret.properties:key} ${dir:/:key}").collect();
+        assert_eq!(found, ["secret.properties", "/key"].map(PathBuf::from));
+    }
+}

@@ -1,0 +1,141 @@
+//! `vltava connect list|status|plugins`.
+
+use clap::Args;
+use serde_json::Value;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, time};
+
+use super::rest::Endpoint;
+
+/// A JSON value in a table.
+pub(super) fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// List the connectors with their states.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect list
+  vltava connect list --url https://connect.example.com:8083 --user alice --password-env PASSWORD")]
+pub(super) struct List {
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl List {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        self.endpoint.run(async |rest, report| {
+            let connectors = rest.get(&["connectors"], "expand=status&expand=info").await?;
+            let mut table = Table::new(&["NAME", "TYPE", "STATE", "TASKS", "RUNNING", "FAILED", "CLASS"]);
+            let mut statuses = Vec::new();
+            for (name, connector) in connectors.as_object().into_iter().flatten() {
+                let (status, tasks) = (&connector["status"], items(&connector["status"]["tasks"]));
+                let count = |state: &str| tasks.iter().filter(|task| task["state"] == state).count().to_string();
+                table.row([
+                    name.clone(),
+                    cell(&status["type"]),
+                    cell(&status["connector"]["state"]),
+                    tasks.len().to_string(),
+                    count("RUNNING"),
+                    count("FAILED"),
+                    cell(&connector["info"]["config"]["connector.class"]),
+                ]);
+                statuses.push(status.clone());
+            }
+            report.table(&table, "There are no connectors.");
+            report.set("connectors", statuses);
+            Ok(())
+        })
+    }
+}
+
+/// Show the state of a connector and its tasks, and why they have failed.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect status orders-to-s3")]
+pub(super) struct Status {
+    /// The connector.
+    name: String,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Status {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        self.endpoint.run(async |rest, report| {
+            let status = rest.get(&["connectors", &self.name, "status"], "").await?;
+            let tasks = items(&status["tasks"]).iter().map(|task| (format!("task {}", task["id"]), task));
+            let parts: Vec<_> = [("connector".to_owned(), &status["connector"])].into_iter().chain(tasks).collect();
+            let mut table = Table::new(&["PART", "STATE", "WORKER", "RESTARTS", "NEXT-RESTART"]);
+            for (name, part) in &parts {
+                let restarts = part["restart_count"].as_u64().unwrap_or(0).to_string();
+                let next = part["next_restart_ms"].as_i64().map_or_else(|| "-".to_owned(), time::format);
+                table.row([name.clone(), cell(&part["state"]), cell(&part["worker_id"]), restarts, next]);
+            }
+            report.table(&table, "");
+            for (name, part) in &parts {
+                for line in part["trace"].as_str().into_iter().flat_map(str::lines) {
+                    report.line(format_args!("{name}: {}", line.trim()));
+                }
+                let details = part["details"].as_object().into_iter().flatten();
+                for (key, value) in details.filter(|(_, value)| **value != part["trace"]) {
+                    report.line(format_args!("{name}: {key}: {}", cell(value)));
+                }
+            }
+            for field in ["name", "type", "connector", "tasks"] {
+                report.set(field, status[field].clone());
+            }
+            Ok(())
+        })
+    }
+}
+
+/// List a worker's connectors, converters, transforms and predicates, or the keys of one of them.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect plugins
+  vltava connect plugins FileStreamSource")]
+pub(super) struct Plugins {
+    /// Show the keys of this plug-in.
+    name: Option<String>,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Plugins {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        self.endpoint.run(async |rest, report| {
+            let Some(name) = &self.name else {
+                let plugins = rest.get(&["connector-plugins"], "connectorsOnly=false").await?;
+                let mut table = Table::new(&["TYPE", "CLASS"]);
+                items(&plugins).iter().for_each(|plugin| table.row([cell(&plugin["type"]), cell(&plugin["class"])]));
+                report.table(&table, "The worker has no plug-ins.");
+                report.set("plugins", plugins);
+                return Ok(());
+            };
+            let keys = rest.get(&["connector-plugins", name, "config"], "").await?;
+            let mut table = Table::new(&["KEY", "TYPE", "DEFAULT", "DESCRIPTION"]);
+            for key in items(&keys) {
+                let default =
+                    if key["required"] == true { "(required)".to_owned() } else { cell(&key["default_value"]) };
+                table.row([
+                    cell(&key["name"]),
+                    cell(&key["type"]).to_lowercase(),
+                    default,
+                    cell(&key["documentation"]),
+                ]);
+            }
+            report.table(&table, "The plug-in has no keys.");
+            report.set("keys", keys);
+            Ok(())
+        })
+    }
+}

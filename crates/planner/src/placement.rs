@@ -1,0 +1,215 @@
+//! Turns a snapshot into the planner's input, and the planner's obstacles into findings.
+
+use std::collections::BTreeMap;
+
+use health::finding::Finding;
+use health::snapshot::{Broker, Partition, Snapshot};
+use types::{NodeId, TopicPartition};
+
+use crate::plan::{self, Obstacle, Obstacles, State};
+
+/// A plan leaves this percentage of each disk free.
+const RESERVE_PERCENT: u64 = 5;
+/// Log directories of one broker whose size is equal, and whose free space differs by less, share a file system.
+const SAME_DISK_BYTES: u64 = 64 << 20;
+
+/// Where replicas may go.
+#[derive(Debug, Default)]
+pub struct Placement {
+    /// Brokers to leave as they are.
+    pub exclude: Vec<NodeId>,
+    /// Plan as if no broker had a rack.
+    pub ignore_racks: bool,
+}
+
+/// The cluster as it will be when the reassignments in progress are complete.
+pub fn planner_input(snapshot: &Snapshot, placement: &Placement) -> (Vec<plan::Broker>, Vec<plan::Partition>) {
+    let incoming = incoming_bytes(snapshot);
+    let brokers = snapshot.brokers.iter().map(|(&id, broker)| {
+        let is_cordoned =
+            !broker.directories.is_empty() && broker.directories.values().flatten().all(|it| it.is_cordoned);
+        let state = match snapshot.is_alive(id) {
+            false => State::Down,
+            true if is_cordoned => State::Cordoned,
+            true if placement.exclude.contains(&id) => State::Excluded,
+            true => State::Available,
+        };
+        let disks = free_space(broker);
+        let total = disks.iter().copied().fold(0, u64::saturating_add);
+        let free_bytes = total.saturating_sub(incoming.get(&id).copied().unwrap_or(0));
+        let disk_bytes = disks.into_iter().max().unwrap_or(0);
+        let rack = broker.rack.clone().filter(|_| !placement.ignore_racks);
+        plan::Broker { id, rack, state, free_bytes, disk_bytes }
+    });
+    let partitions = snapshot.partitions.iter().map(|it| plan::Partition {
+        key: it.key.clone(),
+        replicas: it.target(),
+        bytes: snapshot.size_of(it),
+        has_leader: it.leader.is_some(),
+    });
+    (brokers.collect(), partitions.collect())
+}
+
+/// By broker, the bytes that the reassignments in progress have yet to copy.
+fn incoming_bytes(snapshot: &Snapshot) -> BTreeMap<NodeId, u64> {
+    let mut incoming = BTreeMap::new();
+    for partition in &snapshot.partitions {
+        for id in adding(partition) {
+            let copied = snapshot.brokers.get(id).map_or(0, |broker| broker.size_of(&partition.key));
+            *incoming.entry(*id).or_default() += snapshot.size_of(partition).saturating_sub(copied);
+        }
+    }
+    incoming
+}
+
+fn adding(partition: &Partition) -> impl Iterator<Item = &NodeId> {
+    partition.reassignment.iter().flat_map(|it| &it.adding)
+}
+
+/// Each disk's free space above the reserve. It is unlimited if the broker does not report it.
+fn free_space(broker: &Broker) -> Vec<u64> {
+    let open = broker.directories.values().flatten().filter(|it| !it.is_cordoned);
+    let disks: Option<Vec<(u64, u64)>> = open.map(|it| it.total_bytes.zip(it.usable_bytes)).collect();
+    let Some(mut disks) = disks.filter(|_| !broker.directories.is_empty()) else { return vec![u64::MAX] };
+    disks.sort_unstable();
+    disks.dedup_by(|next, kept| next.0 == kept.0 && next.1 - kept.1 < SAME_DISK_BYTES);
+    disks.iter().map(|(total, free)| free.saturating_sub(total / 100 * RESERVE_PERCENT)).collect()
+}
+
+/// A run waits for the reassignments in progress, so it cannot start while one of them can never finish.
+pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
+    Finding::error("stuck-reassignment", "reassignments in progress cannot finish")
+        .cause("they add a replica on a broker that is down")
+        .remedy("start that broker, or cancel them with `vltava cluster rebalance --cancel`")
+        .affecting(snapshot.select(|it| adding(it).any(|id| !snapshot.is_alive(*id))))
+}
+
+/// One finding for each kind of obstacle. `size` formats a number of bytes.
+pub fn explain(obstacles: Obstacles, brokers: &[plan::Broker], size: fn(u64) -> String) -> Vec<Finding> {
+    let mut kinds: BTreeMap<Obstacle, Vec<TopicPartition>> = BTreeMap::new();
+    for (obstacle, partition) in obstacles {
+        kinds.entry(obstacle).or_default().extend(partition);
+    }
+    kinds
+        .into_iter()
+        .map(|(obstacle, partitions)| Finding { partitions, ..describe(obstacle, brokers, size) })
+        .collect()
+}
+
+fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> String) -> Finding {
+    match obstacle {
+        Obstacle::BrokerDown(id) => Finding::error("broker-down", format!("broker {id} is down"))
+            .cause("a rebalance needs every broker that holds a replica")
+            .remedy(format!("start it; if it is lost for good, run `vltava cluster drain {id}`"))
+            .nodes([id]),
+        Obstacle::KeepsLostReplica(id) => Finding::error("broker-down", format!("broker {id} is down too"))
+            .cause("a move completes only when all the partition's replicas are in the ISR")
+            .remedy("start it, or replace both replicas of these partitions in one `vltava partitions reassign`")
+            .nodes([id]),
+        Obstacle::KeepsCordonedReplica(id) => Finding::error("cordoned", format!("broker {id} is cordoned"))
+            .cause("the controller rejects every assignment that keeps a replica on it")
+            .remedy(format!("drain it first, or clear its cordoned.log.dirs and pass --exclude {id}"))
+            .nodes([id]),
+        Obstacle::MissingRack(id) => Finding::error("missing-rack", format!("broker {id} has no rack"))
+            .cause("other brokers have one, so the plan cannot tell which replicas fail together")
+            .remedy("set its broker.rack, or pass --ignore-racks")
+            .nodes([id]),
+        Obstacle::NoLeader => Finding::error("offline", "partitions have no leader")
+            .cause("a new replica copies from the leader")
+            .remedy("bring them online first; `vltava cluster health` shows how"),
+        Obstacle::TooFewBrokers => Finding::error("too-few-brokers", "too few brokers remain")
+            .cause("every other broker has a replica of these partitions already, or is down, excluded or cordoned")
+            .remedy("add a broker, or remove replicas with `vltava partitions reassign`"),
+        Obstacle::TooFewRacks => Finding::error("too-few-racks", "too few racks remain")
+            .cause("only brokers in racks that have a replica already could take these partitions")
+            .remedy("add a broker in this node's rack or in a new one, or pass --ignore-racks"),
+        Obstacle::NoSpace(id) => {
+            let (free, disk) =
+                brokers.iter().find(|it| it.id == id).map_or((0, 0), |it| (it.free_bytes, it.disk_bytes));
+            let one_disk =
+                if disk < free { format!(", or more than {} on one disk", size(disk)) } else { String::new() };
+            Finding::error("no-space", format!("broker {id} has too little disk space"))
+                .cause(format!(
+                    "its share needs more than the {} above its reserve of {RESERVE_PERCENT}%{one_disk}",
+                    size(free)
+                ))
+                .remedy(format!("enlarge its disk, lower the retention, add a broker, or pass --exclude {id}"))
+                .nodes([id])
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use health::snapshot::Liveness;
+    use vltava_client::{LogDirReplica, Reassignment};
+
+    use super::*;
+    use crate::plan::Goal;
+
+    /// Broker 1 has a partition of 20 GiB, and broker 2 has two log directories with this many GiB free.
+    fn cluster(free: [u64; 2]) -> Snapshot {
+        let mut snapshot = Snapshot::example(2, &[(&[1], &[1], 1)]);
+        snapshot.add_disk(1, "/a", 50);
+        snapshot.add_disk(2, "/a", free[0]);
+        snapshot.add_disk(2, "/b", free[1]);
+        let replica = LogDirReplica { size: 20 << 30, offset_lag: 0, is_future: false };
+        let directory = snapshot.brokers.get_mut(&1).unwrap().directories.get_mut("/a").unwrap().as_mut().unwrap();
+        directory.replicas.insert(TopicPartition::new("t", 0), replica);
+        snapshot
+    }
+
+    fn drain_findings(snapshot: &Snapshot) -> Vec<Finding> {
+        let (brokers, partitions) = planner_input(snapshot, &Placement::default());
+        plan::plan(&brokers, &partitions, Goal::Drain(1))
+            .err()
+            .map(|it| explain(it, &brokers, |bytes| format!("{} GiB", bytes >> 30)))
+            .unwrap_or_default()
+    }
+
+    #[test]
+    fn free_space_excludes_the_reserve_and_counts_a_shared_disk_once() {
+        assert!(drain_findings(&cluster([26, 0])).is_empty());
+        let found = drain_findings(&cluster([24, 24]));
+        assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
+        assert!(found[0].cause.contains("19 GiB"), "{found:?}");
+    }
+
+    #[test]
+    fn a_partition_must_fit_on_one_disk() {
+        let found = drain_findings(&cluster([20, 22]));
+        assert!(found[0].cause.contains("17 GiB on one disk"), "{found:?}");
+    }
+
+    #[test]
+    fn a_drain_is_rejected_if_another_replica_is_lost_or_cordoned() {
+        let mut snapshot = Snapshot::example(4, &[(&[1, 2, 3], &[3], 3)]);
+        snapshot.add_disk(2, "/a", 50);
+        assert!(drain_findings(&snapshot).is_empty());
+        snapshot.brokers.get_mut(&2).unwrap().directories.values_mut().flatten().for_each(|it| it.is_cordoned = true);
+        assert_eq!(drain_findings(&snapshot)[0].check, "cordoned");
+        snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
+        assert_eq!(drain_findings(&snapshot)[0].check, "broker-down");
+        snapshot.brokers.remove(&2);
+        assert_eq!(drain_findings(&snapshot)[0].check, "broker-down");
+    }
+
+    #[test]
+    fn a_cordoned_broker_receives_nothing() {
+        let mut snapshot = cluster([90, 80]);
+        snapshot.brokers.get_mut(&2).unwrap().directories.values_mut().flatten().for_each(|it| it.is_cordoned = true);
+        assert_eq!(drain_findings(&snapshot)[0].check, "too-few-brokers");
+    }
+
+    #[test]
+    fn a_reassignment_in_progress_claims_space_and_needs_its_target() {
+        let mut snapshot = cluster([35, 0]);
+        let reassignment = Reassignment { replicas: vec![2, 1], adding: vec![2], removing: vec![1] };
+        snapshot.partitions[0].reassignment = Some(reassignment);
+        let (brokers, partitions) = planner_input(&snapshot, &Placement::default());
+        assert_eq!((brokers[1].free_bytes, &partitions[0].replicas), (10 << 30, &vec![2]));
+        assert!(stuck(&snapshot).is_none());
+        snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
+        assert!(stuck(&snapshot).is_some());
+    }
+}

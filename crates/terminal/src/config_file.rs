@@ -1,0 +1,70 @@
+//! Loads a node's or a client's properties file, with overrides, config providers and the JAAS file.
+
+use std::path::Path;
+
+use config::{Properties, Settings, Warning};
+use vltava_client::config::with_java_names;
+
+use crate::exit::Failure;
+use crate::login_file;
+use crate::pairs::{Pairs, look_up, properties, resolved};
+
+/// The settings of a file, or of a node without one, with `KEY=VALUE` pairs on top.
+pub fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warning>), Failure> {
+    let (mut pairs, mut warnings) = match file {
+        None => (Settings::zero_configuration_properties(), Vec::new()),
+        Some(path) => read(path)?,
+    };
+    for (key, value) in arguments("--set", set)? {
+        pairs.retain(|(name, _)| *name != key);
+        pairs.push((key, value));
+    }
+    let (settings, more) = check(pairs, &mut warnings)?;
+    // What a node without a file sets for itself is nobody's mistake.
+    let is_users =
+        |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
+    warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
+    Ok((settings, warnings))
+}
+
+/// The keys of a `server.properties` file, and warnings about its lines.
+pub fn read(path: &Path) -> Result<(Pairs, Vec<Warning>), Failure> {
+    let bytes = crate::pairs::read(path)?;
+    Ok(Properties::parse(&path.display().to_string(), &bytes)?.configuration())
+}
+
+/// Splits the `KEY=VALUE` arguments of a flag.
+pub fn arguments(flag: &str, arguments: &[String]) -> Result<Pairs, Failure> {
+    let split = |each: &String| match each.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => Err(Failure::new(format!("{flag} {each}: expected KEY=VALUE"))),
+    };
+    arguments.iter().map(split).collect()
+}
+
+/// Resolves variables and JAAS files and validates the keys. Warnings about variables are added to `warnings`, and
+/// those about keys are returned.
+pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings, Vec<Warning>), Failure> {
+    let written = pairs.clone();
+    warnings.extend(look_up(&mut pairs)?);
+    let (settings, more) = Settings::from_properties(&pairs).map_err(|errors| {
+        // What stands elsewhere may do so because nobody shall read it.
+        let is_shown = |key: &str| written.iter().zip(&pairs).all(|(before, now)| before.0 != key || before == now);
+        Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
+    })?;
+    let settings = match login_file::of_node(&settings)? {
+        logins if logins.is_empty() => settings,
+        logins => {
+            pairs.extend(logins);
+            Settings::from_properties(&pairs).map_err(Failure::all)?.0
+        }
+    };
+    Ok((settings, more))
+}
+
+/// The settings of a client in a properties file, with what stands elsewhere.
+pub fn client_properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
+    let mut pairs = with_java_names(resolved(properties(file)?)?);
+    login_file::add_to_client(&mut pairs)?;
+    Ok(pairs)
+}

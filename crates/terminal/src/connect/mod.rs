@@ -1,0 +1,134 @@
+//! Which cluster a verb talks to, and how it answers: the flags that all verbs of the cluster share.
+
+pub mod settings;
+
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::runtime::Builder;
+use vltava_client::{Admin, AdminConfig, ConfigError};
+
+use crate::connect::settings::Settings;
+use crate::exit::Failure;
+use crate::output::Report;
+use crate::pairs::{Pairs, default};
+use crate::{login_file, parse, profiles, screen};
+
+/// A command that keeps waiting for an unreachable cluster reports the cause after this time.
+const REPORT_AFTER: Duration = Duration::from_millis(500);
+/// A person waits; Kafka's default of a minute is for programs.
+pub const DEFAULT_TIMEOUT_MS: u64 = 15_000;
+
+/// Connection and output options.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Cluster and output")]
+pub struct Connect {
+    /// Bootstrap brokers, separated by commas [default: localhost:9092].
+    #[arg(short = 'b', long, visible_alias = "brokers", global = true, value_name = "HOST:PORT")]
+    pub bootstrap_server: Option<String>,
+    /// Bootstrap controllers to connect to instead of brokers, separated by commas.
+    #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "bootstrap_server")]
+    pub bootstrap_controller: Option<String>,
+    /// A file with Kafka client properties.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
+    /// A client setting, by its Java or librdkafka name; may be repeated.
+    #[arg(short = 'X', value_name = "KEY=VALUE", global = true, value_parser = parse::setting)]
+    pub setting: Vec<(String, String)>,
+    /// Use this saved profile; see `vltava profile`.
+    #[arg(long, global = true, value_name = "NAME", value_parser = profiles::name)]
+    pub profile: Option<String>,
+    /// Timeout for requests to the cluster, in milliseconds [default: 15000].
+    #[arg(long, global = true, value_name = "MS")]
+    pub timeout_ms: Option<u64>,
+    /// Print the result as one JSON document.
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Kafka's tools use neither profiles nor `VLTAVA_*` variables.
+    #[arg(skip)]
+    pub is_kafka_tool: bool,
+}
+
+impl Connect {
+    /// Runs a verb against the cluster and prints its report.
+    pub fn run(&self, verb: impl AsyncFnOnce(Admin) -> Result<Report, Failure>) -> Result<ExitCode, Failure> {
+        let report = block_on(async { verb(self.admin()?).await })?;
+        Ok(report.print(self.json)?)
+    }
+
+    /// An admin of the cluster. Must be called within a runtime.
+    pub fn admin(&self) -> Result<Admin, Failure> {
+        let mut settings = self.settings(&[])?;
+        default(&mut settings.pairs, "default.api.timeout.ms", &DEFAULT_TIMEOUT_MS.to_string());
+        let (config, warnings) =
+            AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| self.explain(&error))?;
+        settings.warn(&warnings);
+        let admin = Admin::new(config)?;
+        if settings.is_patient {
+            warn_while_unreachable(&admin);
+        }
+        Ok(match settings.timeout_ms {
+            Some(timeout_ms) => admin.within(Duration::from_millis(timeout_ms)),
+            None => admin,
+        })
+    }
+
+    /// The library speaks of keys; what came from a flag is called by the flag's name.
+    pub fn explain(&self, error: &ConfigError) -> Failure {
+        let mut words = error.to_string();
+        if self.bootstrap_server.is_some() {
+            words = words.replace("`bootstrap.servers`", "--bootstrap-server");
+        }
+        if self.bootstrap_controller.is_some() {
+            words = words.replace("`bootstrap.controllers`", "--bootstrap-controller");
+        }
+        Failure::usage(words)
+    }
+
+    /// The client's settings from all sources, with `more` on top.
+    pub fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
+        let mut settings = Settings::of(self, more)?;
+        login_file::add_to_client(&mut settings.pairs)?;
+        Ok(settings)
+    }
+
+    /// The keys and values of [`Connect::settings`].
+    pub fn pairs(&self) -> Result<Pairs, Failure> {
+        Ok(self.settings(&[])?.pairs)
+    }
+}
+
+/// Prints the cause once if no bootstrap address accepts connections. Must be called within a runtime.
+pub fn warn_while_unreachable(admin: &Admin) {
+    let failure = admin.bootstrap_failure();
+    tokio::spawn(async move {
+        tokio::time::sleep(REPORT_AFTER).await;
+        if let Some(cause) = failure.await {
+            screen::warn(&format!("{cause} (still trying)"));
+        }
+    });
+}
+
+/// Runs a future on a runtime of this thread alone.
+pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    run_on(&mut Builder::new_current_thread(), Box::pin(work))
+}
+
+/// Runs a future where tasks go on while it waits for a pipe or a terminal: producers and consumers have some.
+pub fn block_on_workers<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    run_on(Builder::new_multi_thread().worker_threads(1), Box::pin(work))
+}
+
+/// A subcommand's future. It is boxed so that tokio's scheduler is compiled once per result type, not per subcommand.
+type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
+
+fn run_on<T>(builder: &mut Builder, work: Work<'_, T>) -> Result<T, Failure> {
+    let runtime = builder.enable_all().build()?;
+    let outcome = runtime.block_on(work);
+    // A host name that is still being looked up must not keep the program.
+    runtime.shutdown_background();
+    outcome
+}

@@ -1,0 +1,84 @@
+//! How the program ends: 0 when everything went well, 1 when something failed, 2 when it was called wrongly. What went wrong is
+//! said on standard error, in words that name the thing and the remedy. Who asked for JSON has it on standard output as well.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use serde_json::json;
+use vltava_client::{AdminError, CommitError, ConsumerError, SendError};
+
+use crate::output::explain;
+use crate::screen;
+
+/// Exit code of a wrong flag or value; clap uses the same.
+const WRONG_USE: u8 = 2;
+
+/// What went wrong, in words for people.
+#[derive(Debug)]
+pub struct Failure {
+    messages: Vec<String>,
+    code: u8,
+    /// The messages may quote names from the cluster, so a line feed in them must not start a line.
+    is_one_line: bool,
+}
+
+impl Failure {
+    /// A failure with exit code 1.
+    pub fn new(message: impl Display) -> Failure {
+        Failure::all([message])
+    }
+
+    /// A failure with several messages.
+    pub fn all(messages: impl IntoIterator<Item = impl Display>) -> Failure {
+        Failure {
+            messages: messages.into_iter().map(|message| message.to_string()).collect(),
+            code: 1,
+            is_one_line: false,
+        }
+    }
+
+    /// The program was called in a way that cannot work.
+    pub fn usage(message: impl Display) -> Failure {
+        Failure { code: WRONG_USE, ..Failure::new(message) }
+    }
+
+    /// The same, with what it is about in front.
+    pub fn about(self, what: impl Display) -> Failure {
+        let messages = self.messages.iter().map(|message| format!("{what}: {message}"));
+        Failure { messages: messages.collect(), ..self }
+    }
+
+    /// Prints the messages to standard error, and returns the exit code.
+    pub fn report(self) -> ExitCode {
+        for message in self.messages {
+            screen::error(&if self.is_one_line { screen::visible(&message) } else { message });
+        }
+        ExitCode::from(self.code)
+    }
+
+    /// The same for a program that waits for a document: `{"error": "…"}`.
+    pub fn report_as_json(self) -> ExitCode {
+        screen::tell(&screen::json(format!("{}\n", json!({ "error": self.to_string() }))));
+        self.report()
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.messages.join("; "))
+    }
+}
+
+impl<E: std::error::Error + 'static> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        // What a cluster refuses is said in the same words, whether it refuses all or a part.
+        let error: &(dyn std::error::Error + 'static) = &error;
+        let failure =
+            error.downcast_ref().map_or_else(|| Failure::new(error), |refused| Failure::new(explain(refused)));
+        let is_one_line = error.is::<AdminError>()
+            || error.is::<ConsumerError>()
+            || error.is::<CommitError>()
+            || error.is::<SendError>();
+        Failure { is_one_line, ..failure }
+    }
+}

@@ -1,0 +1,53 @@
+//! Reads the files that a user names, with a size limit. `config::text` decodes them.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use config::text;
+use runtime::Disk;
+use serde_json::Value;
+
+use crate::exit::Failure;
+
+/// The largest JSON, CSV or payload file: enough for a plan with half a million partitions.
+pub const MAX_DATA_BYTES: usize = 64 * 1024 * 1024;
+
+/// The bytes of a file or a named pipe that has at most `limit` of them.
+pub fn bytes(file: &Path, limit: usize) -> Result<Vec<u8>, Failure> {
+    Disk::os().read_bounded(file, limit).map_err(|error| {
+        let advice = if error.kind() == io::ErrorKind::FileTooLarge { "" } else { " and its permissions" };
+        Failure::new(format!("cannot read {}: {error}; check the path{advice}", file.display()))
+    })
+}
+
+/// The bytes of a file with a secret; `-` is standard input.
+pub fn secret_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
+    let limit = config::MAX_FILE_BYTES;
+    if file.as_os_str() != "-" {
+        return bytes(file, limit);
+    }
+    let mut bytes = Vec::new();
+    io::stdin().take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        return Err(Failure::new(format!("standard input is larger than the limit of {limit} bytes")));
+    }
+    Ok(bytes)
+}
+
+/// Reads a JSON or CSV file with `parse`. Errors name the file.
+pub fn parsed<T>(file: &Path, parse: fn(&[u8]) -> Result<T, String>) -> Result<T, Failure> {
+    parse(&bytes(file, MAX_DATA_BYTES)?).map_err(|reason| Failure::new(reason).about(file.display()))
+}
+
+/// The JSON document in a file.
+pub fn json(bytes: &[u8]) -> Result<Value, String> {
+    let text = text::decode(bytes).map_err(|error| error.to_string())?;
+    // Some editors leave a NUL or an end-of-file character at the end.
+    let text = text.trim_end_matches(|character: char| character.is_whitespace() || character.is_control());
+    serde_json::from_str(text).map_err(|error| format!("the file is not valid JSON: {error}"))
+}
+
+/// The start of a JSON value, for a message.
+pub fn excerpt(value: &Value) -> String {
+    text::excerpt(value.to_string())
+}

@@ -1,0 +1,20 @@
+//! What all commands share: connecting to a cluster, profiles, input, output and exit codes.
+
+pub mod config_file;
+pub mod connect;
+pub mod exit;
+pub mod input;
+pub mod login_file;
+pub mod meta_properties;
+pub mod output;
+pub mod pairs;
+pub mod parse;
+pub mod password;
+pub mod profiles;
+mod screen;
+pub mod stop;
+
+pub use screen::{
+    append_escaped, bold, data, end_progress, error, inert, is_displayed, json, name, note, output_is_file, print,
+    progress, tell, visible, warn, width,
+};

@@ -1,0 +1,172 @@
+//! Logins in a file of Java's, named as Kafka's scripts take it: `KAFKA_OPTS=-Djava.security.auth.login.config=FILE`.
+//!
+//! As with Kafka it counts where no `sasl.jaas.config` does: for a node its section `<listener>.KafkaServer`, else `KafkaServer`, for a client
+//! `KafkaClient`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use config::{Elsewhere, Settings, text};
+use runtime::Disk;
+use security::jaas::{LoginModule, sections};
+use security::sasl::Mechanism;
+
+use crate::exit::Failure;
+use crate::pairs::ask;
+
+/// The variable that Kafka's scripts take options for Java from.
+const VARIABLE: &str = "KAFKA_OPTS";
+/// The option that names the file.
+const OPTION: &str = "-Djava.security.auth.login.config=";
+
+/// What the file adds to a node's settings.
+pub fn of_node(settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
+    let mut missing = Vec::new();
+    for listener in settings.listeners().all.iter().filter(|listener| listener.security_protocol.has_sasl()) {
+        let listener = listener.name.to_lowercase();
+        let enabled = settings.listener_value(&listener, None, "sasl.enabled.mechanisms");
+        for mechanism in enabled.items().iter().filter_map(|name| Mechanism::parse(name)) {
+            let key = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name().to_lowercase());
+            if settings.explicit(&key).is_none() {
+                missing.push((key, format!("{listener}.KafkaServer"), mechanism));
+            }
+        }
+    }
+    if missing.is_empty() {
+        return Ok(Vec::new());
+    }
+    let Some(file) = LoginFile::named()? else { return Ok(Vec::new()) };
+    let found = missing.into_iter().filter_map(|(key, own, mechanism)| {
+        let text = file.login(&[&own, "KafkaServer"], mechanism)?;
+        Some(text.map(|text| (key, text)))
+    });
+    found.collect()
+}
+
+/// Adds the login of a client that has none in its settings. Where the command line adds settings to those of a file, that is looked at
+/// once more.
+pub fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
+    let value = |key: &str| pairs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());
+    let has_sasl = value("security.protocol").is_some_and(|protocol| protocol.to_uppercase().starts_with("SASL_"));
+    let mechanism = value("sasl.mechanism").and_then(Mechanism::parse);
+    let own = value("sasl.jaas.config").or(value("sasl.username"));
+    let (true, None, Some(mechanism)) = (has_sasl, own, mechanism) else { return Ok(()) };
+    let login = LoginFile::named()?.and_then(|file| file.login(&["KafkaClient"], mechanism)).transpose()?;
+    pairs.extend(login.map(|login| ("sasl.jaas.config".to_owned(), login)));
+    Ok(())
+}
+
+/// The JAAS file that the environment names, if it names one.
+pub fn path() -> Option<PathBuf> {
+    path_in(&String::from_utf8_lossy(&ask(Elsewhere::Variable(VARIABLE)).ok()?)).map(PathBuf::from)
+}
+
+/// The JAAS file, and the Java options that define its variables.
+struct LoginFile {
+    sections: BTreeMap<String, Vec<LoginModule>>,
+    options: String,
+}
+
+impl LoginFile {
+    /// The file that the environment names, if it names one.
+    fn named() -> Result<Option<LoginFile>, Failure> {
+        let Ok(options) = ask(Elsewhere::Variable(VARIABLE)) else { return Ok(None) };
+        let options = String::from_utf8_lossy(&options);
+        let Some(path) = path_in(&options) else { return Ok(None) };
+        let failed = |reason: &dyn std::fmt::Display| unusable(path, reason);
+        let bytes = Disk::os().read_bounded(Path::new(path), config::MAX_FILE_BYTES);
+        let bytes = bytes.map_err(|error| failed(&format!("cannot read {path}: {error}")))?;
+        let text = text::unix_line_ends(&text::decode(&bytes).map_err(|error| failed(&error))?);
+        Ok(Some(LoginFile { sections: sections(&text).map_err(|error| failed(&error))?, options: options.to_string() }))
+    }
+
+    /// The login for a mechanism in the first of these sections that is there, as `sasl.jaas.config` has it.
+    fn login(&self, names: &[&str], mechanism: Mechanism) -> Option<Result<String, Failure>> {
+        let modules = names.iter().find_map(|name| self.sections.get(*name))?;
+        let mut module = modules.iter().find(|module| module.class == mechanism.login_module())?.clone();
+        for (name, value) in &mut module.options {
+            let Some(expanded) = expand(value, &self.options) else {
+                // The name of the property is not shown: it may be part of a password.
+                let reason = format!("the option {name} uses a ${{property}} that is not set; add -Dproperty=VALUE");
+                return Some(Err(unusable(path_in(&self.options).unwrap_or_default(), &reason)));
+            };
+            *value = expanded;
+        }
+        Some(Ok(module.to_text()))
+    }
+}
+
+fn unusable(path: &str, reason: &dyn std::fmt::Display) -> Failure {
+    Failure::new(format!("cannot use the JAAS file {path}, set in {VARIABLE}: {reason}"))
+}
+
+/// Replaces each `${name}` by the value of `-Dname=`, as Java does. `None` if a property is not set.
+fn expand(value: &str, options: &str) -> Option<String> {
+    let (mut expanded, mut rest) = (String::new(), value);
+    while let Some((before, after)) = rest.split_once("${")
+        && let Some((name, after)) = after.split_once('}')
+    {
+        expanded.push_str(before);
+        // Java leaves `${{…}}` as it is.
+        expanded.push_str(&if name.starts_with('{') { format!("${{{name}}}") } else { property(name, options)? });
+        rest = after;
+    }
+    Some(expanded + rest)
+}
+
+/// A Java system property: from the options, or one that Java itself defines.
+fn property(name: &str, options: &str) -> Option<String> {
+    let prefix = format!("-D{name}=");
+    let given = options.split_whitespace().rev().find_map(|option| option.strip_prefix(&prefix));
+    let variable = |name| String::from_utf8(ask(Elsewhere::Variable(name)).ok()?).ok();
+    given.map(str::to_owned).or_else(|| match name {
+        "/" | "file.separator" => Some("/".to_owned()),
+        "user.home" => variable("HOME"),
+        "user.name" => variable("USER"),
+        "user.dir" => variable("PWD"),
+        _ => None,
+    })
+}
+
+/// The last one counts, as in Java. A second equals sign leaves out Java's own file, and the name may be an address.
+fn path_in(options: &str) -> Option<&str> {
+    let value = options.split_whitespace().rev().find_map(|option| option.strip_prefix(OPTION))?;
+    let value = value.strip_prefix('=').unwrap_or(value);
+    Some(value.strip_prefix("file:").unwrap_or(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_is_found_among_the_options() {
+        assert_eq!(path_in("-Xmx1g -Djava.security.auth.login.config=/a.conf -Dx=y"), Some("/a.conf"));
+        assert_eq!(
+            path_in("-Djava.security.auth.login.config=/a -Djava.security.auth.login.config==file:/b"),
+            Some("/b")
+        );
+        assert_eq!(path_in("-Djava.security.krb5.conf=/etc/krb5.conf"), None);
+    }
+
+    #[test]
+    fn a_login_is_that_of_the_mechanism_in_the_narrowest_section() {
+        let text = r#"KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_a="1";
+                                    org.apache.kafka.common.security.scram.ScramLoginModule required; };
+                      inside.KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_a="2"; };"#;
+        let file = LoginFile { sections: sections(text).unwrap(), options: String::new() };
+        let login = |listener: &str, mechanism| file.login(&[listener, "KafkaServer"], mechanism).map(Result::unwrap);
+        let scram = Mechanism::parse("SCRAM-SHA-512").unwrap();
+        assert!(login("inside.KafkaServer", Mechanism::Plain).unwrap().contains("\"2\""));
+        assert!(login("outside.KafkaServer", Mechanism::Plain).unwrap().contains("\"1\""));
+        assert!(login("outside.KafkaServer", scram).unwrap().contains("ScramLoginModule"));
+        assert_eq!(login("inside.KafkaServer", scram), None);
+    }
+
+    #[test]
+    fn properties_are_replaced_as_in_java() {
+        let expand = |value| expand(value, "-Da.b=old -Xmx1g -Da.b=x=y");
+        assert_eq!(expand("<${a.b}>${/}${{kept}}${open").as_deref(), Some("<x=y>/${{kept}}${open"));
+        assert_eq!(expand("${absent}"), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! What a verb found out: a document for programs, a text for people, and what failed, thing by thing.
+
+use std::fmt::Display;
+use std::io;
+use std::process::ExitCode;
+
+use serde_json::{Map, Value, json};
+use vltava_client::AdminError;
+
+use super::{Table, explain};
+use crate::screen;
+
+/// What a verb has to say.
+#[derive(Debug, Default)]
+pub struct Report {
+    document: Map<String, Value>,
+    text: String,
+    failures: Vec<Trouble>,
+}
+
+/// One thing that failed.
+#[derive(Clone, Debug)]
+struct Trouble {
+    /// What it is: "topic", "group", ….
+    kind: &'static str,
+    name: String,
+    code: Option<&'static str>,
+    message: String,
+}
+
+impl Trouble {
+    /// The message after its subject, which appears once if the message starts with it too.
+    fn text(&self) -> String {
+        let subject = format!("{} {}", self.kind, self.name);
+        match self.message.split_at_checked(subject.len()) {
+            Some((start, rest)) if start.eq_ignore_ascii_case(&subject) && rest.starts_with(' ') => subject + rest,
+            _ => format!("{subject}: {}", self.message),
+        }
+    }
+}
+
+impl Report {
+    /// An empty report.
+    pub fn new() -> Report {
+        Report::default()
+    }
+
+    /// A field of the document.
+    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
+        self.document.insert(key.to_owned(), value.into());
+    }
+
+    /// A line of the text. Names in it may be a client's choice: they command no terminal.
+    pub fn line(&mut self, line: impl Display) {
+        self.text.push_str(&screen::visible(&line.to_string()));
+        self.text.push('\n');
+    }
+
+    /// Several lines that contain no name of a client's choice.
+    pub fn lines(&mut self, lines: impl Display) {
+        lines.to_string().split('\n').for_each(|line| self.line(line));
+    }
+
+    /// A line for another program, as it is.
+    pub fn data(&mut self, line: impl Display) {
+        self.text.push_str(&format!("{line}\n"));
+    }
+
+    /// A table of the text; one without rows is said in words.
+    pub fn table(&mut self, table: &Table, empty: &str) {
+        match table.is_empty() {
+            true => self.line(empty),
+            false => self.text.push_str(&table.text(screen::width())),
+        }
+    }
+
+    /// Something failed.
+    pub fn fail(&mut self, kind: &'static str, name: impl Display, error: &AdminError) {
+        let code = error.code().map(types::ErrorCode::name);
+        self.failures.push(Trouble { kind, name: name.to_string(), code, message: explain(error) });
+    }
+
+    /// Something is wrong that no cluster said.
+    pub fn refuse(&mut self, kind: &'static str, name: impl Display, message: impl Display) {
+        self.failures.push(Trouble { kind, name: name.to_string(), code: None, message: message.to_string() });
+    }
+
+    /// Prints it, and says how the program ends.
+    pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
+        if as_json {
+            let errors = self
+                .failures
+                .iter()
+                .map(|it| json!({ "kind": it.kind, "name": it.name, "code": it.code, "message": it.message }));
+            self.document.insert("errors".to_owned(), errors.collect());
+            let document = serde_json::to_string_pretty(&Value::Object(self.document)).map_err(io::Error::other)?;
+            screen::print(&screen::json(format!("{document}\n")))?;
+        } else {
+            screen::print(&self.text)?;
+            for it in &self.failures {
+                screen::error(&screen::visible(&it.text()));
+            }
+        }
+        Ok(if self.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}

@@ -1,0 +1,164 @@
+//! Tables that fit the terminal.
+//!
+//! Columns are as wide as their widest cell. Where the terminal is narrower, the widest columns give way and what is cut off
+//! ends in `…`; in a pipe or a file nothing is cut.
+
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+use super::size;
+use crate::screen;
+
+/// Between two columns.
+const GAP: usize = 2;
+/// No column gets narrower than this.
+const NARROWEST: usize = 8;
+
+/// Rows under a header.
+#[derive(Clone, Debug)]
+pub struct Table {
+    header: Vec<&'static str>,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// A table with these column titles.
+    pub fn new(header: &[&'static str]) -> Table {
+        Table { header: header.to_vec(), rows: Vec::new() }
+    }
+
+    /// Appends a row.
+    pub fn row(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
+        let cells = cells.into_iter().map(Into::<String>::into);
+        let cells: Vec<String> = cells.map(|cell| screen::visible(&cell)).collect();
+        debug_assert_eq!(cells.len(), self.header.len());
+        self.rows.push(cells);
+    }
+
+    /// True if the table has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// The table as text of this width; without one as wide as it needs.
+    pub fn text(&self, width: Option<usize>) -> String {
+        let mut widths: Vec<usize> = (0..self.header.len()).map(|column| self.widest(column)).collect();
+        if let Some(width) = width {
+            shrink(&mut widths, width);
+        }
+        let numeric: Vec<bool> = (0..widths.len()).map(|column| self.is_numeric(column)).collect();
+        let header: Vec<String> = self.header.iter().map(|name| (*name).to_owned()).collect();
+        let mut text = screen::bold(&line(&header, &widths, &numeric));
+        text.push('\n');
+        for row in &self.rows {
+            text.push_str(&line(row, &widths, &numeric));
+            text.push('\n');
+        }
+        text
+    }
+
+    fn cells(&self, column: usize) -> impl Iterator<Item = &str> {
+        self.rows.iter().filter_map(move |row| row.get(column)).map(String::as_str)
+    }
+
+    fn widest(&self, column: usize) -> usize {
+        self.cells(column).map(length).max().unwrap_or(0).max(length(self.header[column]))
+    }
+
+    /// Numbers stand under each other at their ends.
+    fn is_numeric(&self, column: usize) -> bool {
+        let mut numbers = self.cells(column).filter(|cell| *cell != "-").peekable();
+        numbers.peek().is_some()
+            && numbers.all(|cell| cell.parse::<f64>().is_ok() || (cell.contains(' ') && size::parse(cell).is_some()))
+    }
+}
+
+/// The number of terminal columns that the text takes.
+fn length(text: &str) -> usize {
+    text.width()
+}
+
+/// Takes from the widest columns until all fit, or nothing is left to take.
+fn shrink(widths: &mut [usize], width: usize) {
+    let available = width.saturating_sub(GAP * widths.len().saturating_sub(1));
+    loop {
+        let total: usize = widths.iter().sum();
+        let Some(widest) = widths.iter_mut().max() else { return };
+        if total <= available || *widest <= NARROWEST {
+            return;
+        }
+        *widest -= 1;
+    }
+}
+
+fn line(cells: &[String], widths: &[usize], numeric: &[bool]) -> String {
+    let mut line = String::new();
+    for (column, cell) in cells.iter().enumerate() {
+        let (width, numeric) = (widths[column], numeric[column]);
+        let cell = cut(cell, width);
+        let padding = " ".repeat(width.saturating_sub(length(&cell)));
+        if column > 0 {
+            line.push_str("  ");
+        }
+        let (before, after) = if numeric { (padding.as_str(), "") } else { ("", padding.as_str()) };
+        line.push_str(before);
+        line.push_str(&cell);
+        line.push_str(after);
+    }
+    line.truncate(line.trim_end().len());
+    line
+}
+
+fn cut(cell: &str, width: usize) -> String {
+    if length(cell) <= width {
+        return cell.to_owned();
+    }
+    let mut used = 0;
+    let fits = |character: &char| {
+        used += character.width().unwrap_or(0);
+        used < width
+    };
+    cell.chars().take_while(fits).chain(['…']).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table() -> Table {
+        let mut table = Table::new(&["NAME", "COUNT"]);
+        table.row(["a-rather-long-name", "7"]);
+        table.row(["short", "1234567"]);
+        table
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_they_need_and_numbers_end_together() {
+        let expected = "NAME                  COUNT\na-rather-long-name        7\nshort               1234567\n";
+        assert_eq!(table().text(None), expected);
+        assert_eq!(table().text(Some(200)), expected);
+    }
+
+    /// Clients choose the names of their groups and their own.
+    #[test]
+    fn no_cell_commands_the_terminal_or_begins_a_row_of_its_own() {
+        let mut table = Table::new(&["NAME", "COUNT"]);
+        table.row(["\x1b[2Ja\nb\rc", "7"]);
+        assert_eq!(table.text(None), "NAME              COUNT\n\\u{1b}[2Ja\\nb\\rc      7\n");
+    }
+
+    #[test]
+    fn the_widest_column_gives_way_and_says_so() {
+        assert_eq!(table().text(Some(20)), "NAME           COUNT\na-rather-l…        7\nshort        1234567\n");
+        let narrow = table().text(Some(1));
+        assert!(narrow.lines().all(|line| length(line) <= NARROWEST * 2 + GAP), "{narrow}");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_are_measured_in_columns() {
+        let mut table = Table::new(&["NAME", "SIZE"]);
+        table.row(["注文処理班", "7 B"]);
+        table.row(["e\u{301}", "1.5 GiB"]);
+        assert_eq!(table.text(None), "NAME           SIZE\n注文処理班      7 B\ne\u{301}           1.5 GiB\n");
+        assert_eq!(table.text(Some(17)).lines().nth(1), Some("注文処…       7 B"));
+    }
+}

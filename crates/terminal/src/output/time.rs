@@ -1,0 +1,84 @@
+//! Times and durations as people write them (ISO 8601). Times are printed in UTC.
+
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+use jiff::{Span, SpanRelativeTo, Timestamp};
+
+/// The date and time in UTC. A time beyond the years -9999 to 9999 becomes the nearest one within them.
+pub fn in_utc(timestamp_ms: i64) -> DateTime {
+    let nearest = if timestamp_ms < 0 { Timestamp::MIN } else { Timestamp::MAX };
+    Offset::UTC.to_datetime(Timestamp::from_millisecond(timestamp_ms).unwrap_or(nearest))
+}
+
+/// `2026-01-31T12:00:00.000Z` for Unix milliseconds. A number beyond the calendar is printed as it is.
+pub fn format(timestamp_ms: i64) -> String {
+    Timestamp::from_millisecond(timestamp_ms).map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
+}
+
+/// The Unix milliseconds of `YYYY-MM-DD[THH:MM[:SS[.sss]]]`, followed by an offset (`Z`, `+02:00`), a time zone
+/// (`[Europe/Prague]`) or neither. The default is UTC, as in Kafka's tools.
+pub fn parse(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+    let time = match (pieces.to_numeric_offset(), pieces.to_time_zone().ok()?) {
+        (None, Some(zone)) => zone.to_timestamp(local),
+        (offset, _) => offset.unwrap_or(Offset::UTC).to_timestamp(local),
+    };
+    time.ok().map(Timestamp::as_millisecond)
+}
+
+/// The milliseconds of a duration in weeks or smaller units: `P1DT2H3M4.5S`, `-P7D`, `1h30m`.
+pub fn parse_duration(text: &str) -> Option<i64> {
+    let Ok(span) = text.parse::<Span>() else { return parse_signed_parts(text) };
+    i64::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis()).ok()
+}
+
+/// Java's `Duration` also allows a sign on each part, as in `PT1H-30M`. ISO 8601 does not.
+fn parse_signed_parts(text: &str) -> Option<i64> {
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
+    let parts = text.strip_prefix(['P', 'p']).filter(|parts| parts.contains(['-', '+']))?;
+    let (mut prefix, mut total) = ("P", 0_i64);
+    for part in parts.split_inclusive(|character: char| character.is_ascii_alphabetic()) {
+        if part.eq_ignore_ascii_case("T") {
+            prefix = "PT";
+            continue;
+        }
+        let amount = part.strip_prefix(['-', '+']).unwrap_or(part);
+        let ms = parse_duration(&format!("{prefix}{}", Some(amount).filter(|it| !it.contains(['-', '+']))?))?;
+        total = total.checked_add(if part.starts_with('-') { -ms } else { ms })?;
+    }
+    total.checked_mul(sign)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_and_written() {
+        assert_eq!(format(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(format(951_827_696_789), "2000-02-29T12:34:56.789Z");
+        assert_eq!(format(i64::MAX), "9223372036854775807");
+        assert_eq!(in_utc(i64::MAX).year(), 9999);
+        for time in
+            ["T12:34:56.789", " 12:34:56.789Z", "T14:34:56.789+02:00", "T14:34:56.789+0200", "T14:34:56.789[+02]"]
+        {
+            assert_eq!(parse(&format!("2000-02-29{time}")), Some(951_827_696_789), "{time}");
+        }
+        assert_eq!(parse("1970-01-02"), Some(86_400_000));
+        for wrong in ["2001-02-29", "2000-13-01", "yesterday", "2000-01-01T24:00", "2000-01-01T00:00:00.x", ""] {
+            assert_eq!(parse(wrong), None, "{wrong}");
+        }
+        assert_eq!(parse("2000-01-01T00:00[No/Where]"), None);
+    }
+
+    #[test]
+    fn durations_are_read() {
+        let durations = ["P1DT2H3M4.5S", "-PT30S", "p1w", "1h30m", "PT1H-30M"].map(parse_duration);
+        assert_eq!(durations, [93_784_500, -30_000, 604_800_000, 5_400_000, 1_800_000].map(Some));
+        for wrong in ["", "P", "PT", "5", "PT1X", "PT1S2M", "P1M", "PT--1S"] {
+            assert_eq!(parse_duration(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Words of the command line that stand for more than a text: pairs, partitions, offsets, lists of nodes.
+//!
+//! A wrong word is refused by clap, with the flag's name and the reason that is given here.
+
+use std::collections::BTreeMap;
+
+use types::TopicPartition;
+use vltava_client::OffsetSpec;
+
+use crate::output::{size, time};
+
+/// `KEY=VALUE`; the value may be empty and may contain `=`.
+pub fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
+/// `KEY=VALUE` of a configuration key. A size may have a unit, as in `retention.bytes=10GiB`.
+pub fn setting(text: &str) -> Result<(String, String), String> {
+    pair(text).map(with_bytes)
+}
+
+/// Replaces a size with a unit by its number of bytes. Other values are left for the key's own check.
+pub fn with_bytes((key, value): (String, String)) -> (String, String) {
+    let bytes = size::parse(&value).filter(|_| size::is_size_key(&key));
+    (key, bytes.map_or(value, |bytes| bytes.to_string()))
+}
+
+/// A number of bytes, with or without a unit.
+pub fn bytes(text: &str) -> Result<usize, String> {
+    let bytes = size::parse(text).and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.ok_or_else(|| "expected a size such as 100, 64KiB or 1MB".to_owned())
+}
+
+/// `KEY=VALUE`, where spaces of the value count: separators are given so.
+pub fn untrimmed_pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
+/// `TOPIC:PARTITION`.
+pub fn partition(text: &str) -> Result<TopicPartition, String> {
+    let parsed = text.rsplit_once(':').and_then(|(topic, partition)| Some((topic, partition.parse().ok()?)));
+    match parsed {
+        Some((topic, partition)) if !topic.is_empty() && partition >= 0 => Ok(TopicPartition::new(topic, partition)),
+        _ => Err("expected TOPIC:PARTITION, such as orders:0".to_owned()),
+    }
+}
+
+/// `TOPIC` or `TOPIC:PARTITION,PARTITION`: a topic, and which of its partitions (none: all).
+pub fn topic_and_partitions(text: &str) -> Result<(String, Option<Vec<i32>>), String> {
+    let Some((topic, partitions)) = text.split_once(':') else {
+        return Ok((text.to_owned(), None));
+    };
+    let partitions: Result<Vec<i32>, String> = partitions
+        .split(',')
+        .map(|it| {
+            it.trim().parse().ok().filter(|it| *it >= 0).ok_or_else(|| format!("'{it}' is not a partition number"))
+        })
+        .collect();
+    Ok((topic.to_owned(), Some(partitions?)))
+}
+
+/// `TOPIC:PARTITION=VALUE`.
+pub fn partition_and<T>(
+    text: &str,
+    expected: &str,
+    value: impl Fn(&str) -> Option<T>,
+) -> Result<(TopicPartition, T), String> {
+    let (left, right) = text.split_once('=').ok_or_else(|| format!("expected TOPIC:PARTITION={expected}"))?;
+    let right = value(right.trim()).ok_or_else(|| format!("'{right}' is not {expected}"))?;
+    Ok((partition(left.trim())?, right))
+}
+
+/// `TOPIC:PARTITION=OFFSET`.
+pub fn partition_and_offset(text: &str) -> Result<(TopicPartition, i64), String> {
+    partition_and(text, "an offset", |offset| offset.parse().ok().filter(|offset| *offset >= -1))
+}
+
+/// `TOPIC:PARTITION=NODE,NODE`.
+pub fn partition_and_nodes(text: &str) -> Result<(TopicPartition, Vec<i32>), String> {
+    partition_and(text, "a list of broker ids such as 1,2,3", nodes)
+}
+
+/// `1,2,3`.
+pub fn nodes(text: &str) -> Option<Vec<i32>> {
+    text.split(',').map(|node| node.trim().parse().ok().filter(|node| *node >= 0)).collect()
+}
+
+/// Replicas of each partition: `1:2,2:3`, as Kafka's tools write it.
+pub fn assignment(text: &str) -> Result<BTreeMap<i32, Vec<i32>>, String> {
+    let expected =
+        || format!("'{text}': expected the broker ids of each partition, such as 1:2,2:3 for two partitions");
+    let mut all = BTreeMap::new();
+    for (partition, replicas) in (0..).zip(text.split(',')) {
+        let replicas: Option<Vec<i32>> = replicas.split(':').map(|node| node.trim().parse().ok()).collect();
+        let replicas = replicas.filter(|nodes| nodes.iter().all(|node| *node >= 0)).ok_or_else(expected)?;
+        let distinct: std::collections::BTreeSet<_> = replicas.iter().collect();
+        if distinct.len() != replicas.len() {
+            return Err(format!("'{text}': partition {partition} lists a broker twice"));
+        }
+        all.insert(partition, replicas);
+    }
+    Ok(all)
+}
+
+/// A point in a partition: `earliest`, `latest`, `max-timestamp`, … or a time.
+pub fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
+    Ok(match text {
+        "earliest" => OffsetSpec::Earliest,
+        "latest" => OffsetSpec::Latest,
+        "max-timestamp" => OffsetSpec::MaxTimestamp,
+        "earliest-local" => OffsetSpec::EarliestLocal,
+        "latest-tiered" => OffsetSpec::LatestTiered,
+        "earliest-pending-upload" => OffsetSpec::EarliestPendingUpload,
+        _ => OffsetSpec::Timestamp(timestamp(text).map_err(|_| {
+            "expected earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, \
+             milliseconds since 1970 or a time such as 2026-01-31T12:00:00"
+                .to_owned()
+        })?),
+    })
+}
+
+/// Milliseconds since 1970, or a time in ISO 8601.
+pub fn timestamp(text: &str) -> Result<i64, String> {
+    let number = text.parse().ok().filter(|ms: &i64| *ms >= 0);
+    number
+        .or_else(|| time::parse(text))
+        .ok_or_else(|| "expected milliseconds since 1970 or a time such as 2026-01-31T12:00:00+01:00".to_owned())
+}
+
+/// A span of time in ISO 8601, in milliseconds.
+pub fn duration(text: &str) -> Result<i64, String> {
+    time::parse_duration(text).ok_or_else(|| "expected a duration such as PT1H30M or P7D".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_read() {
+        assert_eq!(pair("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
+        assert!(pair("=b").is_err() && pair("ab").is_err());
+        assert_eq!(partition("a:1"), Ok(TopicPartition::new("a", 1)));
+        assert!(partition("a").is_err() && partition("a:-1").is_err() && partition(":1").is_err());
+        assert_eq!(topic_and_partitions("a:0,2"), Ok(("a".to_owned(), Some(vec![0, 2]))));
+        assert_eq!(partition_and_offset("a:1=7"), Ok((TopicPartition::new("a", 1), 7)));
+        assert!(partition_and_offset("a:1=x").is_err());
+        assert_eq!(assignment("1:2,2:1").map(|it| it[&1].clone()), Ok(vec![2, 1]));
+        assert!(assignment("1:1").is_err() && assignment("1,,2").is_err());
+        assert_eq!(offset_spec("1970-01-01T00:00:01"), Ok(OffsetSpec::Timestamp(1_000)));
+        assert!(offset_spec("soon").is_err());
+    }
+}

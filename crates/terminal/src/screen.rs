@@ -1,0 +1,146 @@
+//! Writing to the terminal, to a file or into a pipe: colours only for people, and a reader that went away ends the program
+//! quietly.
+
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::sync::LazyLock;
+
+use observe::escape::{self, escaped, is_invisible, is_unsafe};
+
+/// Bold, as the headers of tables are.
+const BOLD: &str = "\x1b[1m";
+const RED: &str = "\x1b[1;31m";
+const PLAIN: &str = "\x1b[0m";
+/// An error or warning may quote a value of any length. It is truncated to this number of bytes.
+const MAX_MESSAGE_BYTES: usize = 8 * 1024;
+
+/// Writes text to standard output. `head` of them got what they wanted and closed the pipe: that is no failure.
+pub fn print(text: &str) -> io::Result<()> {
+    match write(text) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        other => {
+            other.map_err(|error| io::Error::new(error.kind(), format!("cannot write to standard output: {error}")))
+        }
+    }
+}
+
+/// Writes text to standard output where the program has other things to do than to be read: a node goes on, whoever listens.
+pub fn tell(text: &str) {
+    let _ = write(text);
+}
+
+fn write(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes())?;
+    out.flush()
+}
+
+/// Says on standard error what went wrong.
+pub fn error(message: &str) {
+    say("error:", message);
+}
+
+/// Says on standard error what should be known.
+pub fn warn(message: &str) {
+    say("warning:", message);
+}
+
+/// Says on standard error how far things are.
+pub fn note(message: &str) {
+    // Nobody listens: there is nobody to tell either.
+    let _ = writeln!(io::stderr(), "{message}");
+}
+
+fn say(word: &str, message: &str) {
+    let word = if colours(&io::stderr()) { format!("{RED}{word}{PLAIN}") } else { word.to_owned() };
+    let shown = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
+    let more = if shown.len() < message.len() { "…" } else { "" };
+    note(&format!("{word} {}{more}", escaped(shown, |character| character != '\n' && is_invisible(character))));
+}
+
+/// Text from elsewhere as one line in which every character can be seen.
+pub fn visible(text: &str) -> String {
+    escape::visible(text).into_owned()
+}
+
+/// True if standard output is a terminal. A pipe or a file gets data unchanged.
+pub fn is_displayed() -> bool {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    *IS_TERMINAL
+}
+
+/// A name in the output of Kafka's tools: escaped on a terminal, and unchanged for a script.
+pub fn name(text: &str) -> String {
+    if is_displayed() { visible(text) } else { text.to_owned() }
+}
+
+/// Lines for standard output. On a terminal, control characters other than line feeds and tabs are escaped.
+pub fn data(text: &str) -> Cow<'_, str> {
+    if is_displayed() { inert(text) } else { text.into() }
+}
+
+/// Escapes control characters other than line feeds and tabs.
+pub fn inert(text: &str) -> Cow<'_, str> {
+    escaped(text, |character| !matches!(character, '\n' | '\t') && is_unsafe(character))
+}
+
+/// JSON for standard output. On a terminal, the control characters that JSON allows in strings are escaped as well.
+pub fn json(text: String) -> String {
+    let is_selected = |character: char| character > '~' && is_unsafe(character);
+    if !is_displayed() || !text.contains(is_selected) {
+        return text;
+    }
+    let written = |it: char| if is_selected(it) { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
+    text.chars().map(written).collect()
+}
+
+/// Appends a key, value or header of a record for a terminal. Control characters other than tabs are escaped, and
+/// bytes that are not UTF-8 are written as `\xHH`.
+pub fn append_escaped(output: &mut Vec<u8>, bytes: &[u8]) {
+    for chunk in bytes.utf8_chunks() {
+        output.extend_from_slice(escaped(chunk.valid(), |it| it != '\t' && is_unsafe(it)).as_bytes());
+        output.extend(chunk.invalid().escape_ascii());
+    }
+}
+
+/// How far a long work has come: a line on standard error that is written over, only where somebody looks.
+pub fn progress(message: &str) {
+    let mut err = io::stderr().lock();
+    if err.is_terminal() {
+        let _ = write!(err, "\r\x1b[K{message}");
+        let _ = err.flush();
+    }
+}
+
+/// Takes the line of [`progress`] away.
+pub fn end_progress() {
+    progress("");
+}
+
+/// Does standard output go into a file? Behind a pipe somebody else may write to the terminal, whom a line of progress would disturb.
+pub fn output_is_file() -> bool {
+    let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+    output.and_then(|output| output.metadata()).is_ok_and(|it| it.is_file())
+}
+
+/// A header, where colours are shown.
+pub fn bold(text: &str) -> String {
+    if colours(&io::stdout()) { format!("{BOLD}{text}{PLAIN}") } else { text.to_owned() }
+}
+
+/// Columns of the terminal that standard output is; nothing where it is none.
+pub fn width() -> Option<usize> {
+    let stdout = io::stdout();
+    let size = stdout.is_terminal().then(|| terminal_size::terminal_size_of(&stdout)).flatten();
+    size.map(|(width, _)| usize::from(width.0))
+}
+
+/// <https://no-color.org>: a terminal, and nobody who does not want it.
+#[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
+fn colours(stream: &impl IsTerminal) -> bool {
+    let refused = std::env::var("NO_COLOR").is_ok_and(|value| !value.is_empty());
+    let dumb = std::env::var("TERM").is_ok_and(|value| value == "dumb");
+    stream.is_terminal() && !refused && !dumb
+}
