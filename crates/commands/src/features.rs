@@ -166,23 +166,14 @@ impl Describe {
     }
 }
 
-/// A feature that is probably misspelt. The cluster decides: it may be newer.
-fn warn_of_unknown(name: &str) {
-    let known = || FEATURES.into_iter().map(|feature| feature.name).chain([METADATA_VERSION]);
-    if !known().any(|it| it == name)
-        && let Some(nearest) = config::nearest_of(known(), name)
-    {
-        terminal::warn(&format!("unknown feature {name}: did you mean {nearest}?"));
-    }
-}
-
 async fn update(
     admin: &Admin,
     levels: Vec<(String, i16)>,
     upgrade_type: UpgradeType,
     validate_only: bool,
 ) -> Result<Report, Failure> {
-    levels.iter().for_each(|(name, _)| warn_of_unknown(name));
+    let known: Vec<_> = FEATURES.iter().map(|feature| feature.name).chain([METADATA_VERSION]).collect();
+    levels.iter().for_each(|(name, _)| parse::warn_of_unknown("feature", &known, name));
     let execution = if validate_only { Execution::ValidateOnly } else { Execution::Apply };
     let updates: BTreeMap<String, FeatureUpdate> =
         levels.into_iter().map(|(name, level)| (name, FeatureUpdate { level, upgrade_type })).collect();

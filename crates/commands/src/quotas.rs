@@ -102,15 +102,6 @@ const KEYS: [&str; 5] = [
     "connection_creation_rate",
 ];
 
-/// A key that is probably misspelt. The server decides: it may be newer.
-fn warn_of_unknown(key: &str) {
-    if !KEYS.contains(&key)
-        && let Some(nearest) = config::nearest_of(KEYS.into_iter(), key)
-    {
-        terminal::warn(&format!("unknown quota {key}: did you mean {nearest}?"));
-    }
-}
-
 fn limit(text: &str) -> Result<(String, f64), String> {
     let (key, value) = parse::setting(text)?;
     let number = value.parse().map_err(|_| format!("'{value}' is not a number"))?;
@@ -174,7 +165,7 @@ impl Alter {
                 return Err(Failure::usage(format!("{key} is changed twice: give each key only once")));
             }
         }
-        changes.keys().for_each(|key| warn_of_unknown(key));
+        changes.keys().for_each(|key| parse::warn_of_unknown("quota", &KEYS, key));
         let execution = if self.validate_only { Execution::ValidateOnly } else { Execution::Apply };
         let said = if self.validate_only { "would be changed" } else { "changed" };
         let (mut report, mut altered) = (Report::new(), Vec::new());

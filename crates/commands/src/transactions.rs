@@ -244,7 +244,7 @@ impl FindHanging {
             false => self.topics,
             true => topics::named_or_all(admin, &[], true).await?.into_iter().map(|name| (name, None)).collect(),
         };
-        let partitions = partitions_of(admin, &topics, &mut report).await;
+        let partitions = partitions_of(admin, &topics, &mut |topic, error| report.fail("topic", topic, &error)).await;
         let now_ms = Clock::system().now_ms();
         let (hanging, failed) = admin.find_hanging_transactions(partitions, now_ms, self.longer_than_ms).await?;
         for (key, error) in failed {

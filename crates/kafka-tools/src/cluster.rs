@@ -6,7 +6,7 @@ use types::ErrorCode;
 use vltava_client::Admin;
 
 use super::arguments::EitherBootstrap;
-use super::printed::{Printed, message};
+use super::printed::{Printed, failure};
 
 /// Show the cluster id, list endpoints and unregister brokers.
 #[derive(Debug, Parser)]
@@ -49,7 +49,7 @@ impl Cluster {
                 Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
                     printed.line("The target cluster does not support the broker unregistration API.");
                 }
-                Err(error) => return Err(Failure::new(message(&error))),
+                Err(error) => return Err(failure(error)),
             },
             Verb::ListEndpoints { include_fenced_brokers } => {
                 endpoints(&admin, include_fenced_brokers, &mut printed).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use batch::{BatchView, Records, TimestampType};
+use batch::{BatchView, Records};
 use bytes::Bytes;
 use clap::Parser;
 use commands::log::control_records::control;
@@ -165,9 +165,9 @@ impl DumpLog {
                     base => batch::increment_sequence(base, (record.offset - header.base_offset()) as i32),
                 };
                 line.push_str(&format!(
-                    "offset: {} {}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
+                    "offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
                     record.offset,
-                    timestamp_type(&header),
+                    header.timestamp_type(),
                     record.timestamp,
                     size(&record.key),
                     size(&record.value),
@@ -298,18 +298,11 @@ fn title(path: &Path) -> String {
     }
 }
 
-fn timestamp_type(header: &batch::Header) -> &'static str {
-    match header.timestamp_type() {
-        TimestampType::CreateTime => "CreateTime",
-        TimestampType::LogAppendTime => "LogAppendTime",
-    }
-}
-
 fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
     let horizon = batch.delete_horizon_ms();
     format!(
         "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} producerEpoch: {} \
-         partitionLeaderEpoch: {} isTransactional: {} isControl: {} deleteHorizonMs: {} position: {position} {}: {} size: {} \
+         partitionLeaderEpoch: {} isTransactional: {} isControl: {} deleteHorizonMs: {} position: {position} {:?}: {} size: {} \
          magic: {} compresscodec: {} crc: {} isvalid: {}",
         batch.base_offset(),
         batch.last_offset(),
@@ -322,7 +315,7 @@ fn batch_line(batch: &BatchView<'_>, position: u64) -> String {
         batch.is_transactional(),
         batch.is_control(),
         horizon.map_or_else(|| "OptionalLong.empty".to_owned(), |horizon| format!("OptionalLong[{horizon}]")),
-        timestamp_type(batch.header()),
+        batch.timestamp_type(),
         batch.max_timestamp(),
         batch.size(),
         batch.magic(),

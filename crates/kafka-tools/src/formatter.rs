@@ -2,7 +2,8 @@
 
 use commands::log::described::document;
 use records::describe::CoordinatorLog;
-use vltava_client::{ConsumerRecord, TimestampType};
+use terminal::output::time::type_name;
+use vltava_client::ConsumerRecord;
 
 use super::java;
 
@@ -121,7 +122,7 @@ impl Formatter {
                 };
                 terminal::warn(&format!(
                     "{}:{}, key: {}, value: {}",
-                    timestamp_type(record),
+                    type_name(record.timestamp_type),
                     record.timestamp_ms,
                     text(&record.key),
                     text(&record.value)
@@ -129,13 +130,6 @@ impl Formatter {
                 columns.print(record, output)
             }
         }
-    }
-}
-
-fn timestamp_type(record: &ConsumerRecord) -> &'static str {
-    match record.timestamp_type {
-        TimestampType::CreateTime => "CreateTime",
-        TimestampType::LogAppendTime => "LogAppendTime",
     }
 }
 
@@ -198,7 +192,9 @@ impl Columns {
         let last = printed.iter().rposition(|printed| *printed);
         for column in (0..printed.len()).filter(|column| printed[*column]) {
             match column {
-                0 => output.extend(format!("{}:{}", timestamp_type(record), record.timestamp_ms).into_bytes()),
+                0 => {
+                    output.extend(format!("{}:{}", type_name(record.timestamp_type), record.timestamp_ms).into_bytes())
+                }
                 1 => output.extend(format!("Partition:{}", record.partition.partition).into_bytes()),
                 2 => output.extend(format!("Offset:{}", record.offset).into_bytes()),
                 3 => output.extend_from_slice(b"Delivery:NOT_PRESENT"),
@@ -308,7 +304,7 @@ fn decimal(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vltava_client::{Header, TopicPartition};
+    use vltava_client::{Header, TimestampType, TopicPartition};
 
     fn print(properties: &[(&str, &str)], record: &ConsumerRecord) -> Result<String, String> {
         let properties: Vec<(String, String)> =

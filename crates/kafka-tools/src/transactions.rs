@@ -315,10 +315,7 @@ impl FindHanging {
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
             return Ok(vec![TopicPartition::new(topic.as_str(), partition)]);
         }
-        let topics = match &self.topic {
-            Some(topic) => vec![topic.clone()],
-            None => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
-        };
+        let topics = commands::topics::named_or_all(admin, self.topic.as_slice(), true).await?;
         let mut keys = Vec::new();
         for (name, outcome) in admin.describe_topics(topics).await {
             let described = outcome.map_err(|error| failed("Failed to describe topics", &error))?;

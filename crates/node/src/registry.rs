@@ -54,7 +54,8 @@ impl Registry {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
-        let (mut pairs, mut warnings) = serve.file.as_deref().map(config_file::read).transpose()?.unwrap_or_default();
+        let (mut pairs, mut warnings) =
+            serve.file.as_deref().map(pairs::with_warnings).transpose()?.unwrap_or_default();
         for (key, value) in config_file::arguments("--set", &serve.set)? {
             pairs::set(&mut pairs, &key, &value);
         }

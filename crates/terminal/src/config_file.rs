@@ -2,22 +2,21 @@
 
 use std::path::Path;
 
-use config::{Properties, Settings, Warning};
+use config::{Settings, Warning};
 use vltava_client::config::with_java_names;
 
 use crate::exit::Failure;
 use crate::login_file;
-use crate::pairs::{Pairs, look_up, properties, resolved};
+use crate::pairs::{self, Pairs, look_up, properties, resolved};
 
 /// The settings of a file, or of a node without one, with `KEY=VALUE` pairs on top.
 pub fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warning>), Failure> {
     let (mut pairs, mut warnings) = match file {
         None => (Settings::zero_configuration_properties(), Vec::new()),
-        Some(path) => read(path)?,
+        Some(path) => pairs::with_warnings(path)?,
     };
     for (key, value) in arguments("--set", set)? {
-        pairs.retain(|(name, _)| *name != key);
-        pairs.push((key, value));
+        pairs::set(&mut pairs, &key, &value);
     }
     let (settings, more) = check(pairs, &mut warnings)?;
     // What a node without a file sets for itself is nobody's mistake.
@@ -25,12 +24,6 @@ pub fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warnin
         |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
     warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
     Ok((settings, warnings))
-}
-
-/// The keys of a `server.properties` file, and warnings about its lines.
-pub fn read(path: &Path) -> Result<(Pairs, Vec<Warning>), Failure> {
-    let bytes = crate::pairs::read(path)?;
-    Ok(Properties::parse(&path.display().to_string(), &bytes)?.configuration())
 }
 
 /// Splits the `KEY=VALUE` arguments of a flag.

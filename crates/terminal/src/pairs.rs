@@ -24,10 +24,14 @@ pub fn resolved(mut pairs: Pairs) -> Result<Pairs, Failure> {
 
 /// The settings in a properties file, as they are written there.
 pub fn properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let bytes = read(file)?;
-    let (pairs, warnings) = Properties::parse(&file.display().to_string(), &bytes)?.configuration();
+    let (pairs, warnings) = with_warnings(file)?;
     warnings.iter().for_each(|warning| screen::warn(&warning.to_string()));
     Ok(pairs)
+}
+
+/// Like [`properties`], but returns the warnings about the file's lines instead of printing them.
+pub fn with_warnings(file: &Path) -> Result<(Pairs, Vec<Warning>), Failure> {
+    Ok(Properties::parse(&file.display().to_string(), &read(file)?)?.configuration())
 }
 
 /// The bytes of a properties file, or of another small file that was named on the command line.

@@ -138,6 +138,13 @@ pub fn duration(text: &str) -> Result<i64, String> {
     time::parse_duration(text).ok_or_else(|| "expected a duration such as PT1H30M or P7D".to_owned())
 }
 
+/// Warns if `name` is not among the `known` names of a `kind`, but close to one of them.
+pub fn warn_of_unknown(kind: &str, known: &[&'static str], name: &str) {
+    if let Some(nearest) = config::nearest_of(known.iter().copied(), name).filter(|_| !known.contains(&name)) {
+        crate::warn(&format!("unknown {kind} {name}: did you mean {nearest}?"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,7 +25,8 @@ pub(crate) struct DeleteOffsets {
 impl DeleteOffsets {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let mut report = Report::new();
-        let partitions = partitions_of(admin, &self.topics, &mut report).await;
+        let partitions =
+            partitions_of(admin, &self.topics, &mut |topic, error| report.fail("topic", topic, &error)).await;
         let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET"]);
         let mut rows = Vec::new();
         if !partitions.is_empty() {

@@ -15,7 +15,7 @@ use terminal::connect::Connect;
 use terminal::exit::Failure;
 use terminal::output::Report;
 use types::TopicPartition;
-use vltava_client::{Admin, GroupFilter};
+use vltava_client::{Admin, AdminError, GroupFilter};
 
 /// Manage consumer groups: members, offsets and lag.
 #[derive(Debug, Args)]
@@ -59,11 +59,11 @@ async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> R
     Ok(listed.found.into_iter().map(|group| group.group_id).collect())
 }
 
-/// The partitions that `TOPIC` and `TOPIC:PARTITION,…` name; a topic that cannot be described is reported.
-pub(crate) async fn partitions_of(
+/// The partitions that `TOPIC` and `TOPIC:PARTITION,…` name; a topic that cannot be described goes to `fail`.
+pub async fn partitions_of(
     admin: &Admin,
     topics: &[(String, Option<Vec<i32>>)],
-    report: &mut Report,
+    fail: &mut dyn FnMut(String, AdminError),
 ) -> Vec<TopicPartition> {
     let whole = topics.iter().filter(|(_, partitions)| partitions.is_none()).map(|(topic, _)| topic.as_str());
     let mut found = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) async fn partitions_of(
                 let numbers = described.partitions.iter().map(|it| it.partition);
                 found.extend(numbers.map(|partition| TopicPartition::new(topic.as_str(), partition)));
             }
-            Err(error) => report.fail("topic", topic, &error),
+            Err(error) => fail(topic, error),
         }
     }
     for (topic, partitions) in topics {

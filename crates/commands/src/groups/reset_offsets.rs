@@ -240,7 +240,7 @@ impl ResetOffsets {
         } else if self.scope.topics.is_empty() {
             return Err(Failure::usage("no partitions were selected: use --topic, --all-topics or --from-file"));
         } else {
-            partitions_of(admin, &self.scope.topics, report).await
+            partitions_of(admin, &self.scope.topics, &mut |topic, error| report.fail("topic", topic, &error)).await
         };
         Ok(partitions.into_iter().map(|key| (key, target)).collect())
     }

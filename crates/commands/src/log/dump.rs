@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use batch::{BatchView, Records, TimestampType};
+use batch::{BatchView, Records};
 use bytes::Bytes;
 use clap::Args;
 use runtime::Disk;
@@ -307,18 +307,17 @@ impl<W: Write> Printer<W> {
         text.push_str(if batch.is_transactional() { ", transactional" } else { "" });
         text.push_str(if batch.is_control() { ", control" } else { "" });
         text.push_str(if valid { "" } else { ", CRC WRONG" });
-        let timestamp_type = match batch.timestamp_type() {
-            TimestampType::CreateTime => "CreateTime",
-            TimestampType::LogAppendTime => "LogAppendTime",
-        };
-        self.entry(&text, &json!({
-            "position": position, "base_offset": batch.base_offset(), "last_offset": batch.last_offset(),
-            "records": batch.count(), "size": batch.size(), "leader_epoch": batch.leader_epoch(), "codec": codec,
-            "producer_id": batch.producer_id(), "producer_epoch": batch.producer_epoch(),
-            "base_sequence": batch.base_sequence(), "transactional": batch.is_transactional(),
-            "control": batch.is_control(), "timestamp_type": timestamp_type, "max_timestamp_ms": batch.max_timestamp(),
-            "crc_valid": valid,
-        }))
+        self.entry(
+            &text,
+            &json!({
+                "position": position, "base_offset": batch.base_offset(), "last_offset": batch.last_offset(),
+                "records": batch.count(), "size": batch.size(), "leader_epoch": batch.leader_epoch(), "codec": codec,
+                "producer_id": batch.producer_id(), "producer_epoch": batch.producer_epoch(),
+                "base_sequence": batch.base_sequence(), "transactional": batch.is_transactional(),
+                "control": batch.is_control(), "timestamp_type": format!("{:?}", batch.timestamp_type()),
+                "max_timestamp_ms": batch.max_timestamp(), "crc_valid": valid,
+            }),
+        )
     }
 
     fn record(

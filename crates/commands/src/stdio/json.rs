@@ -14,7 +14,7 @@ use config::text::excerpt;
 use formats::wire::SchemaId;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
-use vltava_client::{ConsumerRecord, TimestampType};
+use vltava_client::ConsumerRecord;
 
 use super::decoding::{Decoded, PARTS};
 use super::line_format::{Headers, Outgoing};
@@ -31,10 +31,7 @@ fn of_record(record: &ConsumerRecord) -> Value {
             |header| json!({ "key": String::from_utf8_lossy(&header.key), "value": of_bytes(header.value.as_deref()) }),
         )
         .collect();
-    let timestamp_type = match record.timestamp_type {
-        TimestampType::CreateTime => "CreateTime",
-        TimestampType::LogAppendTime => "LogAppendTime",
-    };
+    let timestamp_type = terminal::output::time::type_name(record.timestamp_type);
     json!({
         "topic": *record.partition.topic, "partition": record.partition.partition, "offset": record.offset,
         "timestamp_ms": record.timestamp_ms, "timestamp_type": timestamp_type, "leader_epoch": record.leader_epoch,
@@ -151,7 +148,7 @@ fn to_headers(value: &RawValue) -> Result<Headers, String> {
 #[cfg(test)]
 mod tests {
     use types::TopicPartition;
-    use vltava_client::Header;
+    use vltava_client::{Header, TimestampType};
 
     use super::*;
 

@@ -52,7 +52,7 @@ impl Topics {
 }
 
 /// The topics of these names, or without names all that there are; internal ones only where they are named or asked for.
-pub(crate) async fn named_or_all(admin: &Admin, names: &[String], internal: bool) -> Result<Vec<String>, Failure> {
+pub async fn named_or_all(admin: &Admin, names: &[String], internal: bool) -> Result<Vec<String>, Failure> {
     if !names.is_empty() {
         return Ok(names.to_vec());
     }

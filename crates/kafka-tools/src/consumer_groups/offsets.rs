@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use commands::groups::csv;
 use commands::groups::offsets_file::OffsetsFile;
 use commands::groups::reset_offsets::committed;
+use commands::groups::{csv, partitions_of};
 use runtime::Clock;
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
@@ -136,25 +136,9 @@ async fn partitions(
     admin: &Admin,
     missing: &mut Vec<(String, String)>,
 ) -> Result<Vec<TopicPartition>, Trouble> {
-    let (mut keys, mut whole) = (Vec::new(), Vec::new());
-    for text in &tool.topic {
-        match parse::topic_and_partitions(text).map_err(Trouble::Call)? {
-            (topic, Some(numbers)) => {
-                keys.extend(numbers.into_iter().map(|number| TopicPartition::new(topic.as_str(), number)));
-            }
-            (topic, None) => whole.push(topic),
-        }
-    }
-    for (topic, outcome) in admin.describe_topics(whole).await {
-        match outcome {
-            Ok(described) => {
-                let numbers = described.partitions.iter().map(|it| it.partition);
-                keys.extend(numbers.map(|number| TopicPartition::new(topic.as_str(), number)));
-            }
-            Err(error) => missing.push((topic, exception(&error))),
-        }
-    }
-    Ok(keys)
+    let topics: Result<Vec<_>, _> = tool.topic.iter().map(|text| parse::topic_and_partitions(text)).collect();
+    let mut fail = |topic, error| missing.push((topic, exception(&error)));
+    Ok(partitions_of(admin, &topics.map_err(Trouble::Call)?, &mut fail).await)
 }
 
 fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {

@@ -172,7 +172,7 @@ fn files_of_node(service: &Service) -> Vec<PathBuf> {
     files.extend(terminal::login_file::path());
     if let Some(file) = &service.file {
         files.push(file.clone());
-        let written = config_file::read(file).map(|(pairs, _)| pairs).unwrap_or_default();
+        let written = terminal::pairs::with_warnings(file).map(|(pairs, _)| pairs).unwrap_or_default();
         let own = written.iter().filter(|(key, _)| !key.starts_with("vltava.connect."));
         files.extend(own.flat_map(|(_, value)| provided_files(value)));
     }

@@ -4,6 +4,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, Timestamp};
+use vltava_client::TimestampType;
 
 /// The date and time in UTC. A time beyond the years -9999 to 9999 becomes the nearest one within them.
 pub fn in_utc(timestamp_ms: i64) -> DateTime {
@@ -49,6 +50,14 @@ fn parse_signed_parts(text: &str) -> Option<i64> {
         total = total.checked_add(if part.starts_with('-') { -ms } else { ms })?;
     }
     total.checked_mul(sign)
+}
+
+/// Kafka's name of a timestamp type.
+pub fn type_name(timestamp_type: TimestampType) -> &'static str {
+    match timestamp_type {
+        TimestampType::CreateTime => "CreateTime",
+        TimestampType::LogAppendTime => "LogAppendTime",
+    }
 }
 
 #[cfg(test)]

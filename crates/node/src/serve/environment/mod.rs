@@ -33,7 +33,7 @@ pub(super) fn load(
     default: &[String],
 ) -> Result<(ServerOptions, Vec<Warning>), Failure> {
     let variables = Variables::of_process();
-    let (mut pairs, mut warnings) = file.map(config_file::read).transpose()?.unwrap_or_default();
+    let (mut pairs, mut warnings) = file.map(terminal::pairs::with_warnings).transpose()?.unwrap_or_default();
     pairs.extend(variables.pairs(&mut warnings)?);
     pairs.extend(config_file::arguments("--set", set)?);
     let chosen: Keys = pairs.into_iter().collect();
