@@ -39,12 +39,34 @@ pub fn parsed<T>(file: &Path, parse: fn(&[u8]) -> Result<T, String>) -> Result<T
     parse(&bytes(file, MAX_DATA_BYTES)?).map_err(|reason| Failure::new(reason).about(file.display()))
 }
 
-/// The JSON document in a file.
+/// The JSON document in a file, which may have comments.
 pub fn json(bytes: &[u8]) -> Result<Value, String> {
-    let text = text::decode(bytes).map_err(|error| error.to_string())?;
-    // Some editors leave a NUL or an end-of-file character at the end.
-    let text = text.trim_end_matches(|character: char| character.is_whitespace() || character.is_control());
-    serde_json::from_str(text).map_err(|error| format!("the file is not valid JSON: {error}"))
+    let text = without_comments(&document(bytes)?);
+    serde_json::from_str(&text).map_err(|error| format!("the file is not valid JSON: {error}"))
+}
+
+/// The text of a JSON or schema file, without the NUL or end-of-file character that some editors leave at the end.
+pub fn document(bytes: &[u8]) -> Result<String, String> {
+    let text = text::decode_exactly(bytes).map_err(|error| error.to_string())?;
+    let (content, end) = text.split_at(text.trim_end_matches(|c: char| c.is_whitespace() || c.is_control()).len());
+    Ok(content.chars().chain(end.chars().filter(char::is_ascii_whitespace)).collect())
+}
+
+/// Replaces the `//` and `/* */` comments of JSON text by spaces, so that errors keep their line and column.
+pub fn without_comments(text: &str) -> String {
+    let (mut kept, mut rest, mut is_in_string) = (String::with_capacity(text.len()), text, false);
+    while let Some(first) = rest.chars().next() {
+        let (length, is_comment) = match (is_in_string, rest.as_bytes()) {
+            (false, [b'/', b'/', ..]) => (rest.find(['\n', '\r']).unwrap_or(rest.len()), true),
+            (false, [b'/', b'*', ..]) => rest[2..].find("*/").map_or((rest.len(), false), |end| (end + 4, true)),
+            (true, [b'\\', b'"' | b'\\', ..]) => (2, false),
+            _ => (first.len_utf8(), false),
+        };
+        is_in_string ^= first == '"';
+        kept.extend(rest[..length].chars().map(|c| if is_comment && c != '\n' { ' ' } else { c }));
+        rest = &rest[length..];
+    }
+    kept
 }
 
 /// The start of a JSON value, for a message.

@@ -136,3 +136,24 @@ fn records_are_encoded_and_decoded_and_bad_ones_are_reported() {
     let closed = format!("consume t --registry localhost:{}", free_port());
     assert!(shop.run(1, &closed, "").1.contains("cannot reach the Schema Registry"));
 }
+
+#[test]
+fn a_copy_through_json_lines_is_exact_or_rejected() {
+    let shop = Shop::start();
+    shop.write("optional.json", "// Licence\n[\"null\", \"string\"]");
+    shop.run(0, "produce t --schema optional.json --null gone", "null\ngone\n");
+    let copy = "produce copy --json-lines --subject t-value";
+    shop.run(0, copy, &shop.ok("consume t --json"));
+    assert_eq!(shop.ok("consume copy --json --raw").replace("\"copy\"", "\"t\""), shop.ok("consume t --json --raw"));
+
+    shop.run(0, "produce corrupt", "\0\0\0\0\x01\x08\n");
+    assert!(shop.run(1, copy, &shop.ok("consume corrupt --json")).1.contains("was not decoded"));
+    assert!(shop.run(0, copy, r#"{"value":"a","value_schema_id":7}"#).1.contains("schema id 7"));
+
+    shop.write("e.proto", "syntax = 'proto3'; message Paid { int32 n = 1; } message Refunded { int32 n = 1; }");
+    shop.run(0, "produce e --schema e.proto --message Refunded", "{\"n\":1}\n");
+    let (copy, refund) = ("produce events --json-lines --subject e-value", shop.ok("consume e --json"));
+    assert!(shop.run(1, copy, &refund).1.contains("is a Refunded, not a Paid"));
+    shop.run(0, &format!("{copy} --message Refunded"), &refund);
+    assert_eq!(shop.ok("consume events --raw"), shop.ok("consume e --raw"));
+}

@@ -38,21 +38,38 @@ impl SchemaFile {
 pub(crate) fn read(file: &Path, schema_type: Option<SchemaType>) -> Result<Definition, Failure> {
     let is_input = file.as_os_str() == "-";
     let bytes = if is_input { input::secret_bytes(file)? } else { input::bytes(file, MAX_SCHEMA_BYTES)? };
-    let text = config::text::decode(&bytes).map_err(|error| Failure::new(error).about(file.display()))?;
-    Ok(Definition::new(schema_type.unwrap_or_else(|| detect(file, &text)), text))
+    let text = input::document(&bytes).map_err(|error| Failure::new(error).about(file.display()))?;
+    let schema_type = schema_type.unwrap_or_else(|| detect(file, &text));
+    // Registries accept comments in Avro and Protobuf schemas only.
+    Ok(Definition::new(
+        schema_type,
+        if schema_type == SchemaType::Json { input::without_comments(&text) } else { text },
+    ))
 }
 
 fn detect(file: &Path, text: &str) -> SchemaType {
-    match file.extension().and_then(|extension| extension.to_str()) {
-        Some("avsc") => return SchemaType::Avro,
-        Some("proto") => return SchemaType::Protobuf,
-        _ => {}
-    }
-    match serde_json::from_str::<Value>(text) {
-        Ok(Value::String(_) | Value::Array(_)) => SchemaType::Avro,
-        Ok(schema) if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed" | "map")) => SchemaType::Avro,
-        Err(_) if !text.trim_start().starts_with(['{', '[']) => SchemaType::Protobuf,
+    let has_extension = |name: &str| file.extension().is_some_and(|it| it.eq_ignore_ascii_case(name));
+    let text = input::without_comments(text);
+    match serde_json::from_str::<Value>(&text) {
+        _ if has_extension("avsc") => SchemaType::Avro,
+        _ if has_extension("proto") => SchemaType::Protobuf,
+        Ok(schema) if schema.is_array() || is_avro(&schema) => SchemaType::Avro,
+        Err(_) if !text.trim_start().starts_with(['{', '[', '"']) => SchemaType::Protobuf,
+        // Avro's parser then accepts the text, or reports the error in its own terms.
+        Err(_) if text.contains("\"record\"") && text.contains("\"fields\"") => SchemaType::Avro,
         _ => SchemaType::Json,
+    }
+}
+
+/// True for what only Avro can mean. `{"type": "string"}` is valid in both languages, and counts as a JSON Schema.
+fn is_avro(schema: &Value) -> bool {
+    const TYPES: [&str; 10] = ["record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"];
+    match (schema, schema["type"].as_str()) {
+        (Value::String(_), _) => true,
+        (Value::Array(branches), _) => branches.iter().any(is_avro),
+        (_, Some("array")) => is_avro(&schema["items"]),
+        (_, Some("string")) => schema["logicalType"].is_string() && schema["$schema"].is_null(),
+        (_, name) => name.is_some_and(|name| TYPES.contains(&name)),
     }
 }
 
@@ -86,6 +103,22 @@ mod tests {
         let types = texts.map(|text| detect(Path::new("a.json"), text).as_str());
         assert_eq!(types, ["AVRO", "AVRO", "JSON", "JSON", "PROTOBUF"]);
         assert_eq!(detect(Path::new("a.avsc"), "{"), SchemaType::Avro);
+    }
+
+    #[test]
+    fn comments_and_unnamed_avro_types_do_not_mislead_the_detection() {
+        for (text, expected) in [
+            ("// Licence\n{\"type\":\"record\"}", "AVRO"),
+            (r#"/* " */ {"doc":"a\\","url":"\"//", /**/ "type":"enum"} // end"#, "AVRO"),
+            (r#"{"type":"array","items":["null","long"]}"#, "AVRO"),
+            (r#"{"type":"long"}"#, "AVRO"),
+            (r#"{"type":"string","logicalType":"uuid"}"#, "AVRO"),
+            (r#"/* a */ {"type":"array","items":[{"type":"string"}]}"#, "JSON"),
+            ("// {\nmessage A {}", "PROTOBUF"),
+        ] {
+            assert_eq!(detect(Path::new("a.json"), text).as_str(), expected, "{text}");
+        }
+        assert_eq!(detect(Path::new("A.AVSC"), r#"{"type":"string"}"#), SchemaType::Avro);
     }
 
     #[test]

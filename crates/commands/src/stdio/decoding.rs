@@ -1,7 +1,7 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
 
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Decoder, Error};
+use formats::{Codec, Decoder, Error};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
@@ -19,6 +19,8 @@ pub(super) struct Decoded {
     /// The schema if the part was decoded, or why that failed. `None` if it is not in the wire format.
     pub(super) outcome: Option<Result<SchemaId, Error>>,
     pub(super) json: Vec<u8>,
+    /// The codec of a decoded part, which knows its Protobuf message.
+    pub(super) codec: Option<Codec>,
 }
 
 impl Decoded {
@@ -62,8 +64,8 @@ impl Decoding {
                 let (topic, partition) = (&record.partition.topic, record.partition.partition);
                 format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
             };
-            match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload.id)) {
-                Ok(id) => part.outcome = Some(Ok(id)),
+            match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
+                Ok(payload) => (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec)),
                 Err(Error::UnknownSchema(_)) if !self.is_named => {}
                 Err(error) if is_failure_of_registry(&error) && self.is_named => {
                     return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));

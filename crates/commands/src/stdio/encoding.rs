@@ -41,7 +41,7 @@ pub(super) struct SchemaFlags {
 }
 
 /// The writers of the key and the value.
-pub(super) struct Encoding([Option<Writer>; 2]);
+pub(super) struct Encoding(pub(super) [Option<Writer>; 2]);
 
 impl SchemaFlags {
     /// Registers or fetches the schemas.
@@ -77,11 +77,6 @@ impl SchemaFlags {
 }
 
 impl Encoding {
-    /// Whether the key and the value are encoded.
-    pub(super) fn parts(&self) -> [bool; 2] {
-        self.0.each_ref().map(Option::is_some)
-    }
-
     /// Replaces JSON text with its encoding. A null stays a null.
     pub(super) fn apply(&self, mut record: Outgoing) -> Result<Outgoing, String> {
         for (index, part) in [&mut record.key, &mut record.value].into_iter().enumerate() {

@@ -7,14 +7,16 @@
 //! Bytes that are no text are an object with the only field `base64`. Headers may also be written as an object of names and values.
 
 use std::collections::BTreeMap;
+use std::sync::Once;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::text::excerpt;
+use formats::Writer;
 use formats::wire::SchemaId;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
-use vltava_client::ConsumerRecord;
+use vltava_client::{ConsumerRecord, Header};
 
 use super::decoding::{Decoded, PARTS};
 use super::line_format::{Headers, Outgoing};
@@ -24,19 +26,21 @@ type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record that was read.
 fn of_record(record: &ConsumerRecord) -> Value {
-    let headers: Vec<Value> = record
-        .headers
-        .iter()
-        .map(
-            |header| json!({ "key": String::from_utf8_lossy(&header.key), "value": of_bytes(header.value.as_deref()) }),
-        )
-        .collect();
+    let headers: Vec<Value> = record.headers.iter().map(of_header).collect();
     let timestamp_type = terminal::output::time::type_name(record.timestamp_type);
     json!({
         "topic": *record.partition.topic, "partition": record.partition.partition, "offset": record.offset,
         "timestamp_ms": record.timestamp_ms, "timestamp_type": timestamp_type, "leader_epoch": record.leader_epoch,
         "key": of_bytes(record.key.as_deref()), "value": of_bytes(record.value.as_deref()), "headers": headers,
     })
+}
+
+fn of_header(header: &Header) -> Value {
+    let mut fields = json!({ "key": String::from_utf8_lossy(&header.key), "value": of_bytes(header.value.as_deref()) });
+    if str::from_utf8(&header.key).is_err() {
+        fields["key_base64"] = STANDARD.encode(&header.key).into();
+    }
+    fields
 }
 
 /// The line of a record. A decoded key or value is embedded as JSON, next to `key_schema_id` or `value_schema_id`.
@@ -52,6 +56,9 @@ pub(super) fn line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
             Some(Ok(SchemaId::Id(id))) => json!(id),
             Some(Ok(SchemaId::Guid(guid))) => json!(guid.to_string()),
         };
+        if let Some(message) = part.codec.as_ref().and_then(|codec| codec.message()) {
+            fields[format!("{name}_message")] = message.full_name().into();
+        }
         fields.as_object_mut().and_then(|fields| fields.remove(name));
         embedded += &format!(r#","{name}":{},"{name}_schema_id":{id}"#, String::from_utf8_lossy(&part.json));
     }
@@ -69,25 +76,23 @@ fn of_bytes(bytes: Option<&[u8]>) -> Value {
 }
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
-/// A key or a value that has a schema stays JSON text, unless it is null.
-pub(super) fn to_record(line: &[u8], [key_has_schema, value_has_schema]: [bool; 2]) -> Result<Outgoing, String> {
+/// A key or a value that has a schema stays JSON text.
+pub(super) fn to_record(line: &[u8], [key_writer, value_writer]: &[Option<Writer>; 2]) -> Result<Outgoing, String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
-    for (name, value) in fields {
+    for (name, &value) in &fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
-        let text = || (value.get() != "null").then(|| value.get().into());
         match name.as_str() {
-            "key" if key_has_schema => record.key = text(),
-            "value" if value_has_schema => record.value = text(),
-            "key_schema_id" if key_has_schema => {}
-            "value_schema_id" if value_has_schema => {}
+            "key_schema_id" if key_writer.is_some() => {}
+            "value_schema_id" if value_writer.is_some() => {}
             "key_schema_id" | "value_schema_id" => {
                 let flag = if name.starts_with("key") { "--key-subject" } else { "--subject" };
                 return Err(format!("the record was decoded; encode it with {flag}, or copy it with `consume --raw`"));
             }
-            "key" => record.key = to_bytes(value)?,
-            "value" => record.value = to_bytes(value)?,
+            "key" => record.key = to_part(&fields, name, value, key_writer.as_ref())?,
+            "value" => record.value = to_part(&fields, name, value, value_writer.as_ref())?,
+            "key_error" | "value_error" | "key_message" | "value_message" => {}
             "partition" => {
                 record.partition = number()?.map(i32::try_from).transpose().map_err(|_| "partition is too large")?
             }
@@ -98,7 +103,7 @@ pub(super) fn to_record(line: &[u8], [key_has_schema, value_has_schema]: [bool; 
             },
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
-            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "key_error" | "value_error" => {}
+            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "transaction" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");
@@ -107,6 +112,38 @@ pub(super) fn to_record(line: &[u8], [key_has_schema, value_has_schema]: [bool; 
         }
     }
     Ok(record)
+}
+
+/// The key or the value. With a writer it is JSON text, which must keep its meaning under the writer's schema.
+fn to_part(
+    fields: &Fields<'_>,
+    part: &str,
+    value: &RawValue,
+    writer: Option<&Writer>,
+) -> Result<Option<Vec<u8>>, String> {
+    static OTHER_SCHEMA: Once = Once::new();
+    let Some(writer) = writer else { return to_bytes(value) };
+    let (error, message, id, flag) = match part {
+        "key" => ("key_error", "key_message", "key_schema_id", "--key-message"),
+        _ => ("value_error", "value_message", "value_schema_id", "--message"),
+    };
+    if fields.contains_key(error) {
+        return Err(format!("the {part} was not decoded, so it cannot be encoded; copy it with `consume --raw`"));
+    }
+    if let (Some(read), Some(written)) = (text_of(fields, message), writer.codec().message())
+        && read != written.full_name()
+    {
+        let (read, written) = (excerpt(read), written.full_name());
+        return Err(format!("the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"));
+    }
+    let id = fields.get(id);
+    if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(|id| SchemaId::Id(*id) != writer.id()) {
+        OTHER_SCHEMA.call_once(|| {
+            terminal::warn(&format!("a {part} of schema id {id} is encoded with the schema of {}", writer.id()));
+        });
+    }
+    // A null with a schema id was an encoded null, not a tombstone.
+    Ok((id.is_some() || value.get() != "null").then(|| value.get().into()))
 }
 
 fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
@@ -139,6 +176,9 @@ fn to_headers(value: &RawValue) -> Result<Headers, String> {
     }
     let headers: Vec<Fields<'_>> = from_str(value.get()).map_err(|_| EXPECTED)?;
     let to_header = |header: &Fields<'_>| {
+        if header.contains_key("key_base64") {
+            return Err("a header's name is not UTF-8; remove key_base64 to send it as printed".to_owned());
+        }
         let name = text_of(header, "key").ok_or(EXPECTED)?;
         Ok((name, to_bytes(header.get("value").unwrap_or(&RawValue::NULL))?))
     };
@@ -148,12 +188,12 @@ fn to_headers(value: &RawValue) -> Result<Headers, String> {
 #[cfg(test)]
 mod tests {
     use types::TopicPartition;
-    use vltava_client::{Header, TimestampType};
+    use vltava_client::TimestampType;
 
     use super::*;
 
     fn to_record(line: &[u8]) -> Result<Outgoing, String> {
-        super::to_record(line, [false; 2])
+        super::to_record(line, &[None, None])
     }
 
     #[test]
@@ -206,5 +246,7 @@ mod tests {
             timestamp_ms: Some(record.timestamp_ms),
         };
         assert_eq!(sent, expected);
+        let record = ConsumerRecord { headers: vec![Header { key: vec![0xff].into(), value: None }], ..record };
+        assert!(to_record(of_record(&record).to_string().as_bytes()).is_err_and(|why| why.contains("not UTF-8")));
     }
 }

@@ -167,7 +167,7 @@ impl Produce {
             (false, true) => Source::Whole(self.files.clone()),
             (false, false) => Source::Files(self.files.clone()),
         };
-        let is_json = self.json_lines || encoding.parts()[1];
+        let is_json = self.json_lines || encoding.0[1].is_some();
         let content = if is_json { Content::Text } else { Content::Bytes };
         let mut lines = lines::read(source, content, max_request_size)?;
         let mut number = 0_u64;
@@ -194,9 +194,7 @@ impl Produce {
         let (number, file) = (line.number, self.files.get(line.file).filter(|_| self.files.len() > 1));
         let record = match (self.whole_files, self.json_lines) {
             (true, _) => Ok(Outgoing { value: Some(line.bytes), ..Outgoing::default() }),
-            (false, true) => {
-                json::to_record(&line.bytes, encoding.parts()).map_err(|why| format!("line {number}: {why}"))
-            }
+            (false, true) => json::to_record(&line.bytes, &encoding.0).map_err(|why| format!("line {number}: {why}")),
             (false, false) => format.record(&line.bytes, number),
         };
         let encode = |record| encoding.apply(self.completed(record)).map_err(|why| format!("line {number}: {why}"));

@@ -39,7 +39,7 @@ pub(super) fn read(file: &Path) -> Result<Value, Failure> {
 
 fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
     let is_json = file.extension().is_some_and(|it| it.eq_ignore_ascii_case("json"))
-        || config::text::decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'));
+        || config::text::decode(bytes).is_ok_and(|text| input::without_comments(&text).trim_start().starts_with('{'));
     let document = if is_json {
         input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
     } else {
@@ -67,6 +67,8 @@ mod tests {
         for text in ["name=a\r\ntopic = t\n", "\u{feff} {\"name\":\"a\",\"topic\":\"t\"}", &expected.to_string()] {
             assert_eq!(parse(Path::new("-"), text.as_bytes()).unwrap(), expected);
         }
+        assert_eq!(parse(Path::new("-"), b"// a\n{\"name\":\"a\", /* b */ \"topic\":\"t\"}\x1a").unwrap(), expected);
+        assert!(parse(Path::new("c.json"), b"{\"topic\":\"\x80\"}").is_err(), "a Windows code page is not guessed");
         assert!(parse(Path::new("c.json"), b"[]").unwrap_err().to_string().starts_with("c.json: expected"));
     }
 }
