@@ -42,6 +42,9 @@ impl Create {
                 true => rest.call(Method::PUT, &["connectors", name, "config"], "", Some(&connector["config"])).await?,
                 false => rest.call(Method::POST, &["connectors"], "", Some(&connector)).await?,
             };
+            for (key, message) in info["warnings"].as_object().into_iter().flatten() {
+                terminal::warn(&format!("{key}: {}", cell(message)));
+            }
             report.line(format_args!("{} connector {name}.", if exists { "Updated" } else { "Created" }));
             report.set("connector", info);
             Ok(())
