@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The first records: what the README and the start page tell people to run is run as it stands there, against a node without any file.
+"""The first records: what the docs and the start page tell people to run is run as it stands there, against a node without any file.
 
     VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/python/first_records.py
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
 VLTAVA = Path(os.environ["VLTAVA"]).resolve()
-README = HERE.parents[1] / "README.md"
+PAGES = [HERE.parents[1] / "README.md", HERE.parents[1] / "docs/clients.md"]
 USUAL = "localhost:9092"
 WAIT = 60
 
@@ -53,8 +53,8 @@ def lone_node():
 
 
 def examples(server):
-    """The examples of the README's section, each with its language, for a node at this address."""
-    section = README.read_text().split("## A first record\n")[1].split("\n## ")[0]
+    """The examples of the pages' sections, each with its language, for a node at this address."""
+    section = "".join(page.read_text().split("## A first record\n")[1].split("\n## ")[0] for page in PAGES)
     for language, code in re.findall(r"```(\w+)\n(.*?)```", section, re.S):
         # The program of this node looks for it at the usual address by itself.
         code = re.sub(r"(vltava (?:produce|consume) \w+)", rf"\1 --bootstrap-server {USUAL}", code)
@@ -95,7 +95,7 @@ def main():
                 words = command(language, code)
                 if words:
                     languages.append(language)
-                    results.append(play(f"the README's {language}, {code.split()[0]} …", words, expected.get(language, "hello")))
+                    results.append(play(f"the example in {language}, {code.split()[0]} …", words, expected.get(language, "hello")))
             results.append(sorted(set(languages)) == ["java", "python", "text"])
             everything = ["kcat", "-C", "-b", server, "-t", "first", "-e"]
             for client in ["kcat", "Python", "Java"]:

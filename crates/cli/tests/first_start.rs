@@ -5,6 +5,7 @@ mod cluster;
 mod console;
 mod containers;
 mod registry;
+mod samples;
 mod schemas;
 
 use std::fs::File;

@@ -28,9 +28,9 @@ pub enum Client {
     Librdkafka,
     /// Apache Kafka's Java client.
     Java,
-    /// librdkafka with the settings that `docs/client-failover.md` recommends.
+    /// librdkafka with the settings that `docs/clients.md` recommends.
     TunedLibrdkafka,
-    /// The Java client with the settings that `docs/client-failover.md` recommends.
+    /// The Java client with the settings that `docs/clients.md` recommends.
     TunedJava,
     /// `vltava-client`.
     Vltava,
