@@ -128,6 +128,27 @@ fn broker_modules_import_from_lower_layers_only() {
     assert_eq!(layer_violations("broker", BROKER), ["tasks imports simulation"]);
 }
 
+const CONNECT: Layers = &[
+    &["error", "files", "job", "plugins", "schema_cache", "secrets"],
+    &["converters", "metrics", "providers", "stores"],
+    &["offsets", "requests", "transforms"],
+    &["tasks"],
+    &["offset_admin", "worker_config"],
+    &["subprocess"],
+    &["builtin"],
+    &["catalog"],
+    &["key_warnings", "trial", "validate"],
+    &["herder"],
+    &["group", "rest"],
+    &["lifecycle"],
+    &["worker"],
+];
+
+#[test]
+fn connect_modules_import_from_lower_layers_only() {
+    assert_eq!(layer_violations("connect", CONNECT), [""; 0]);
+}
+
 const TERMINAL: Layers = &[
     &["screen", "stop"],
     &["output"],
