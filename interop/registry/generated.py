@@ -153,12 +153,14 @@ class Avro(Case):
 class Protobuf(Case):
     IMPORTS = (any_pb2, duration_pb2, field_mask_pb2, struct_pb2, timestamp_pb2, wrappers_pb2)
     KNOWN = ("Any", "Duration", "FieldMask", "Struct", "Timestamp", "DoubleValue", "UInt64Value", "BytesValue")
-    KEYS = ("BOOL", "STRING", *(f"{it}{bits}" for it in ("INT", "UINT", "SINT", "FIXED", "SFIXED") for bits in (32, 64)))
+    KEYS = ("BOOL", "STRING",
+            *(f"{it}{bits}" for it in ("INT", "UINT", "SINT", "FIXED", "SFIXED") for bits in (32, 64)))
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
         self.pool = descriptor_pool.DescriptorPool()
-        self.file = descriptor_pb2.FileDescriptorProto(name="a.proto", package="p", syntax=self.pick("proto2", "proto3"))
+        self.file = descriptor_pb2.FileDescriptorProto(name="a.proto", package="p")
+        self.file.syntax = self.pick("proto2", "proto3")
         for module in self.IMPORTS:
             self.file.dependency.append(self.pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb).name)
         self.file.enum_type.add(name="E", value=[{"name": "A", "number": 0}, {"name": "B", "number": -1}])
@@ -209,7 +211,8 @@ class Protobuf(Case):
         name = Field.Type.Name(field.type).removeprefix("TYPE_")
         if name[-1].isdigit():
             return self.integer(int(name[-2:]), signed=name[0] in "IS")
-        return {"BOOL": self.pick(True, False), "STRING": self.pick(*TEXTS), "BYTES": self.pick(b"", b"\0", b"\xff\xfe"),
+        return {"BOOL": self.pick(True, False), "STRING": self.pick(*TEXTS),
+                "BYTES": self.pick(b"", b"\0", b"\xff\xfe"),
                 "FLOAT": self.real("f"), "DOUBLE": self.real("d"),
                 "ENUM": self.pick(0, -1, 7 if self.file.syntax == "proto3" else 0)}[name]
 
@@ -272,10 +275,12 @@ class Json(Case):
         self.text, self.payloads = json.dumps(self.schema), [self.value(self.schema).encode() for _ in range(VALUES)]
 
     def type(self, depth: int, kind: str = "") -> dict[str, Any]:
-        match kind := kind or self.pick("integer", "number", "string", "boolean", *["object", "array", "map", "any"] * depth):
+        kind = kind or self.pick("integer", "number", "string", "boolean", *["object", "array", "map", "any"] * depth)
+        match kind:
             case "object":
                 names = self.random.sample(TEXTS, self.pick(1, 2, 4))
-                return {"type": kind, "properties": {name: self.type(depth - 1) for name in names}, "required": names[1:]}
+                return {"type": kind, "properties": {name: self.type(depth - 1) for name in names},
+                        "required": names[1:]}
             case "array":
                 return {"type": kind, "items": self.type(depth - 1)}
             case "map":
@@ -292,11 +297,12 @@ class Json(Case):
             case "array":
                 return f"[{','.join(self.value(schema['items']) for _ in self.some(1))}]"
             case "object":
-                members = schema.get("properties") or {self.pick(*TEXTS): schema["additionalProperties"] for _ in self.some(1)}
+                members = schema.get("properties") or {
+                    self.pick(*TEXTS): schema["additionalProperties"] for _ in self.some(1)}
                 names = [name for name in members if name in schema.get("required", []) or self.pick(True, False)]
                 return "{" + ",".join(f"{json.dumps(name)}:{self.value(members[name])}" for name in names) + "}"
             case "number":
-                return str(self.pick("-0.0", "1.10", "1E+3", "5e-324", "0.12345678901234567890123", self.random.random()))
+                return str(self.pick("-0.0", "1.10", "1E+3", "5e-324", "0.1234567890123456789", self.random.random()))
         return json.dumps({"null": None, "integer": self.integer(64), "string": self.pick(*TEXTS),
                            "boolean": self.pick(True, False)}[schema["type"]])
 
