@@ -1,7 +1,7 @@
 //! Decodes keys and values in the Schema Registry's wire format to JSON, for `vltava consume`.
 
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Codec, Decoder, Error};
+use formats::{Codec, Decoder, Error, Payload};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
@@ -36,6 +36,8 @@ pub(super) struct Decoding {
     is_named: bool,
     /// Whether the key and the value are printed.
     wanted: [bool; 2],
+    /// Whether keys are encoded again, to warn once if a copy would have other bytes.
+    checks_keys: bool,
     parts: [Decoded; 2],
 }
 
@@ -44,7 +46,13 @@ impl Decoding {
         let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
         let is_named = named.is_some();
         let client = named.or_else(|| terminal::is_displayed().then(|| connection::unnamed(settings))?);
-        Ok(Decoding { decoder: client.map(Decoder::new), is_named, wanted, parts: Default::default() })
+        Ok(Decoding {
+            decoder: client.map(Decoder::new),
+            is_named,
+            wanted,
+            checks_keys: !terminal::is_displayed(),
+            parts: Default::default(),
+        })
     }
 
     /// Decodes the key and the value. A bad record gets a warning; only a failure of the registry is an error.
@@ -65,7 +73,13 @@ impl Decoding {
                 format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
             };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
-                Ok(payload) => (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec)),
+                Ok(payload) => {
+                    if index == 0 && self.checks_keys && changes_bytes(&payload, &part.json) {
+                        self.checks_keys = false;
+                        terminal::warn(&format!("a copy of {} would have other bytes; --raw keeps them", place()));
+                    }
+                    (part.outcome, part.codec) = (Some(Ok(payload.id)), Some(payload.codec));
+                }
                 Err(Error::UnknownSchema(_)) if !self.is_named => {}
                 Err(error) if is_failure_of_registry(&error) && self.is_named => {
                     return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));
@@ -79,6 +93,14 @@ impl Decoding {
         }
         Ok(&self.parts)
     }
+}
+
+/// Whether the same value would be encoded differently, as is JSON with white space.
+fn changes_bytes(payload: &Payload<'_>, json: &[u8]) -> bool {
+    let mut copy = Vec::new();
+    json != payload.bytes
+        && payload.codec.encode_json(&String::from_utf8_lossy(json), &mut copy).is_ok()
+        && copy != payload.bytes
 }
 
 /// Other errors are about one record: a missing reference of its schema has the code 40401 or 40402.

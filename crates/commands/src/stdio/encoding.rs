@@ -1,9 +1,11 @@
 //! Encodes JSON keys and values in the Schema Registry's wire format, for `vltava produce`.
 
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use formats::client::ResolvedSchema;
+use formats::data::Losses;
 use formats::schema::SchemaType;
 use formats::{Codec, Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
 use terminal::connect::settings::Settings;
@@ -40,8 +42,8 @@ pub(super) struct SchemaFlags {
     schema_type: Option<SchemaType>,
 }
 
-/// The writers of the key and the value.
-pub(super) struct Encoding(pub(super) [Option<Writer>; 2]);
+/// The writers of the key and the value, and the changes that they have warned of.
+pub(super) struct Encoding(pub(super) [Option<Writer>; 2], Mutex<Losses>);
 
 impl SchemaFlags {
     /// Registers or fetches the schemas.
@@ -64,7 +66,7 @@ impl SchemaFlags {
             let encoder = Encoder::new(connection::required(settings)?, options);
             writers[index] = Some(encoder.fetch(topic, schema.as_ref()).await?);
         }
-        Ok(Encoding(writers))
+        Ok(Encoding(writers, Mutex::default()))
     }
 
     /// Checks the schema and the message before anything is registered.
@@ -83,7 +85,11 @@ impl Encoding {
             let (Some(writer), Some(bytes)) = (&self.0[index], part) else { continue };
             let json = str::from_utf8(bytes).map_err(|_| format!("the {} is not UTF-8", PARTS[index]))?;
             let mut encoded = Vec::new();
-            writer.encode_json(json, &mut encoded).map_err(|error| format!("{}: {error}", PARTS[index]))?;
+            let (result, losses) = Losses::of(|| writer.encode_json(json, &mut encoded));
+            result.map_err(|error| format!("{}: {error}", PARTS[index]))?;
+            for loss in self.1.lock().unwrap_or_else(PoisonError::into_inner).merge(losses) {
+                terminal::warn(&format!("in a {}, {loss}", PARTS[index]));
+            }
             *bytes = encoded;
             // Consumers would prefer the header of a copied record to the new prefix.
             record.headers.retain(|(name, _)| name != ID_HEADERS[index]);

@@ -132,6 +132,8 @@ fn to_part(
     }
     if let (Some(read), Some(written)) = (text_of(fields, message), writer.codec().message())
         && read != written.full_name()
+        // The writer follows a value that names its message.
+        && !value.get().starts_with(r#"{"@type":"#)
     {
         let (read, written) = (excerpt(read), written.full_name());
         return Err(format!("the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"));
