@@ -197,7 +197,8 @@ fn show(store: &Store, name: Option<String>, report: &mut Report) -> Result<(), 
     let file = store.file(&name).display().to_string();
     let (mut table, mut document) = (Table::new(&["KEY", "VALUE"]), Map::new());
     for (key, value) in store.read(&name)? {
-        let value = Some(value).filter(|value| !is_secret(&key) || (key == URL_KEY && !value.contains(['@', '?'])));
+        let value =
+            Some(value).filter(|value| !is_secret(&key, value) || (key == URL_KEY && !value.contains(['@', '?'])));
         table.row([key.as_str(), value.as_deref().unwrap_or("(hidden)")]);
         document.insert(key, value.into());
     }

@@ -32,10 +32,10 @@ pub fn name(text: &str) -> Result<String, String> {
     }
 }
 
-/// True for the keys whose values are never displayed. An unknown key may be a misspelt secret.
-pub fn is_secret(key: &str) -> bool {
-    let words = ["password", "secret", "jaas", "keystore.key", "key.pem"];
-    words.iter().any(|word| key.contains(word)) || !is_known_key(key)
+/// True for the settings whose values are never displayed. An unknown key may be a misspelt secret.
+pub fn is_secret(key: &str, value: &str) -> bool {
+    let masker = config::secrets::Masker::default();
+    !is_known_key(key) || masker.is_secret(key) || !masker.find(key, value).is_empty()
 }
 
 impl Store {
@@ -101,7 +101,7 @@ impl Store {
         let file = self.file(name);
         let pairs = pairs::properties(&file)?;
         let is_shared = file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
-        if is_shared && pairs.iter().any(|(key, _)| is_secret(key)) {
+        if is_shared && pairs.iter().any(|(key, value)| is_secret(key, value)) {
             screen::warn(&format!("other users can read the secrets in {}; run `chmod 600` on it", file.display()));
         }
         Ok(pairs)
@@ -138,4 +138,19 @@ fn write_private(path: &Path, content: &str) -> Result<(), Failure> {
         let _ = std::fs::remove_file(&temporary);
         Failure::new(format!("cannot write {}: {error}", path.display()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_tokens_and_unknown_keys_are_secrets() {
+        for key in vltava_client::config::known_keys() {
+            let is_named = ["password", "secret", "jaas", "keystore.key", "key.pem"].iter().any(|it| key.contains(it));
+            assert_eq!(is_secret(key, "x"), is_named || key == "sasl.oauthbearer.token", "{key}");
+        }
+        assert!(is_secret("sasl.pasword", "x"));
+        assert!(is_secret("sasl.oauthbearer.token.endpoint.url", "https://id.test/?client_secret=x"));
+    }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data"]),
     (1, &["wire", "batch", "config", "runtime", "observe", "machine"]),
-    (2, &["records", "security", "tls", "streams-plan"]),
+    (2, &["records", "security", "tls", "http-client", "streams-plan"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health"]),
@@ -189,6 +189,47 @@ fn command_line_modules_import_from_lower_layers_only() {
     }
 }
 
+const CLIENT: Layers = &[
+    &["group", "isolation", "together"],
+    &["config"],
+    &["connection"],
+    &["cluster"],
+    &["admin", "coordinator_link"],
+    &["classic_member", "producer"],
+    &["consumer"],
+    &["fetch_records"],
+];
+
+#[test]
+fn client_modules_import_from_lower_layers_only() {
+    assert_eq!(layer_violations("client", CLIENT), [""; 0]);
+}
+
+#[test]
+fn only_http_client_builds_http_clients_and_reads_their_bodies() {
+    let list = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path());
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut paths: Vec<_> = list(&crates).map(|folder| folder.join("src")).collect();
+    let calls = [
+        "Client::builder(",
+        "Client::new()",
+        "ClientBuilder",
+        "reqwest::get(",
+        ".chunk().await",
+        ".bytes().await",
+        ".text().await",
+    ];
+    let mut found = Vec::new();
+    while let Some(path) = paths.pop() {
+        paths.extend(list(&path));
+        let text = if path.extension().is_some_and(|it| it == "rs") { code(&path) } else { continue };
+        if text.contains("reqwest") && calls.iter().any(|call| text.contains(call)) {
+            found.push(path);
+        }
+    }
+    assert_eq!(found, [crates.join("http-client/src/lib.rs")]);
+}
+
 /// The imports of the crate in `crates/<folder>` that do not lead to a lower layer, and the errors of the table itself.
 fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join("src");
@@ -196,7 +237,6 @@ fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
     let root = code(&sources.join("lib.rs"));
     let exported = root_imports(&root);
     let (mut wrong, mut modules) = (BTreeSet::new(), BTreeSet::new());
-    wrong.extend(exported.get("*").map(|module| format!("lib.rs imports {module}::*; list the names")));
     for entry in std::fs::read_dir(&sources).expect("the sources") {
         let path = entry.expect("an entry").path();
         let module = path.file_stem().and_then(|name| name.to_str()).expect("a plain name");
@@ -211,7 +251,9 @@ fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
         for name in imports(&path, 1) {
             let origin = exported.get(name.as_str()).filter(|_| layer_of(&name).is_none());
             let target = origin.copied().unwrap_or(&name);
-            if target != module && layer_of(target).is_some_and(|of| of >= layer) {
+            if exported.contains_key("*") && layer_of(target).is_none() {
+                wrong.insert(format!("{module} imports {name} through a glob of lib.rs; name its module"));
+            } else if target != module && layer_of(target).is_some_and(|of| of >= layer) {
                 let prefix = origin.map(|origin| format!("{origin}::")).unwrap_or_default();
                 wrong.insert(format!("{module} imports {prefix}{name}"));
             }

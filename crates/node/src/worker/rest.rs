@@ -74,8 +74,7 @@ impl Endpoint {
             Some(user) => Some((user.clone(), self.password()?)),
             None => None,
         };
-        let builder = reqwest::Client::builder().tls_backend_preconfigured(self.tls(&base)?);
-        let http = builder.no_proxy().redirect(reqwest::redirect::Policy::none()).build()?;
+        let http = http_client::Builder::new(self.tls(&base)?).build()?;
         Ok(Rest { http, base, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
     }
 
@@ -88,16 +87,12 @@ impl Endpoint {
         }
     }
 
-    fn tls(&self, url: &Url) -> Result<rustls::ClientConfig, Failure> {
+    fn tls(&self, url: &Url) -> Result<Option<Arc<rustls::ClientConfig>>, Failure> {
         if url.scheme() == "http" {
             if self.ca_file.is_some() || self.cert_file.is_some() {
                 return Err(Failure::usage("--ca-file and --cert-file need a URL that begins with https://"));
             }
-            // reqwest needs TLS settings even for plain HTTP. These trust no server.
-            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-            let builder =
-                rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-            return Ok(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth());
+            return Ok(None);
         }
         let mut keys = BTreeMap::new();
         for (store, key, file) in [
@@ -109,8 +104,7 @@ impl Endpoint {
                 keys.extend([(format!("{store}.type"), "PEM".to_owned()), (format!("{store}.{key}"), text(file)?)]);
             }
         }
-        let system_roots = || Some(rustls_native_certs::load_native_certs().certs).filter(|roots| !roots.is_empty());
-        Ok(Arc::unwrap_or_clone(vltava_http::peer_tls(&keys, system_roots)?))
+        Ok(Some(vltava_http::peer_tls(&keys, http_client::system_roots)?))
     }
 }
 
@@ -200,16 +194,8 @@ impl Rest {
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
-        let mut response = request.send().await.map_err(|error| self.unreachable(&error))?;
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(&error))? {
-            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(Failure::new(format!(
-                    "the response is larger than the limit of {MAX_RESPONSE_BYTES} bytes"
-                )));
-            }
-            bytes.extend(&chunk);
-        }
+        let mut response = request.send().await.map_err(|error| self.failed(&error.into()))?;
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(&it))?;
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok((response.status(), body)),
             Err(_) if bytes.is_empty() || !response.status().is_success() => Ok((response.status(), Value::Null)),
@@ -217,9 +203,9 @@ impl Rest {
         }
     }
 
-    fn unreachable(&self, error: &reqwest::Error) -> Failure {
-        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    fn failed(&self, error: &http_client::Error) -> Failure {
+        let cause = error.to_string();
+        let http_client::Error::Request(error) = error else { return Failure::new(cause) };
         let remedy = match () {
             () if error.is_timeout() => "raise --timeout-ms, or check the worker's log",
             () if cause.contains("certificate") => "name the worker's CA with --ca-file",
