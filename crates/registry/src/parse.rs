@@ -145,8 +145,14 @@ pub(crate) fn parse(state: &State, subject: &str, definition: &Definition) -> Re
 /// Rejects what [`parse`] accepts, but a new version must not have.
 pub(crate) fn validate_new(state: &State, subject: &str, config: &Config, request: &SchemaRequest) -> Result<()> {
     let definition = as_sent(state, subject, request)?;
-    if definition.schema_type == SchemaType::Avro && config.validate_new_schemas != Some(false) {
-        Schema::parse(SchemaType::Avro, &definition.schema, &resolve(state, subject, &definition)?).map_err(invalid)?;
+    if definition.schema_type == SchemaType::Protobuf || config.validate_new_schemas == Some(false) {
+        return Ok(());
+    }
+    let references = resolve(state, subject, &definition)?;
+    if let Schema::Json(schema) =
+        Schema::parse(definition.schema_type, &definition.schema, &references).map_err(invalid)?
+    {
+        schema.check_usable().map_err(invalid)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::schema::{AvroSchema, Enum, Field, Fixed, Kind, Logical, Name, Node, NodeId, Record};
-use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_NAME_BYTES, MAX_TOTAL_NAME_BYTES};
+use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_JSON_NESTING, MAX_NAME_BYTES, MAX_TOTAL_NAME_BYTES};
 use crate::schema::{Origin, ResolvedReference, SchemaError};
 use crate::tree::{self, Members, Tree, Value};
 
@@ -15,12 +15,18 @@ type Parsed<T> = Result<T, SchemaError>;
 
 impl AvroSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference], origin: Origin) -> Parsed<Self> {
-        let mut parser = Parser { text, nodes: Vec::new(), names: HashMap::new(), first_own: 0, name_bytes: 0 };
+        let mut parser = Parser::default();
         for reference in references {
             parser.document(&reference.text).map_err(|error| error.in_reference(&reference.name))?;
         }
         let root = parser.document(text)?;
         let schema = Self { nodes: parser.nodes, root, first_own: parser.first_own };
+        // The stored text defines each type at its first use, so it can nest deeper than this text.
+        if parser.has_forward_references && tree::parse(&schema.print(false)).is_err() {
+            return Err(SchemaError::new(format!(
+                "with each type defined at its first use, the schema nests deeper than the limit of {MAX_JSON_NESTING}"
+            )));
+        }
         if origin == Origin::New {
             schema.check_defaults(text)?;
         }
@@ -55,7 +61,7 @@ impl AvroSchema {
             (Kind::Int, Value::Number(digits)) => digits.parse::<i32>().is_ok(),
             (Kind::Long, Value::Number(digits)) => digits.parse::<i64>().is_ok(),
             (Kind::Float | Kind::Double, Value::Number(_)) => true,
-            (Kind::Float | Kind::Double, Value::String(text)) => text.parse::<f64>().is_ok(),
+            (Kind::Float | Kind::Double, Value::String(text)) => java_float(text).is_some(),
             (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum(_), Value::String(_)) => true,
             (Kind::Array(inner), Value::Array(items)) => {
                 items.iter().all(|item| self.is_valid_default(*inner, item, steps))
@@ -76,10 +82,16 @@ impl AvroSchema {
     }
 }
 
+#[derive(Default)]
 struct Parser<'a> {
     text: &'a str,
     nodes: Vec<Node>,
     names: HashMap<String, NodeId>,
+    /// The types that have been used but not defined yet, each with its reserved node and its first use.
+    undefined: HashMap<String, (NodeId, Tree)>,
+    has_forward_references: bool,
+    /// The named types whose definitions have ended.
+    complete: HashSet<NodeId>,
     /// The first node of the current document.
     first_own: usize,
     /// The length of all full names and aliases so far.
@@ -89,7 +101,13 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     fn document(&mut self, text: &'a str) -> Parsed<NodeId> {
         (self.text, self.first_own) = (text, self.nodes.len());
-        self.schema(&tree::parse_with_comments(text)?, "")
+        let root = self.schema(&tree::parse_with_comments(text)?, "")?;
+        match self.undefined.values().map(|(_, used)| used).min_by_key(|used| used.at) {
+            Some(used) => {
+                Err(self.error(used, format!("unknown type {}; define it, or add a reference", used.excerpt())))
+            }
+            None => Ok(root),
+        }
     }
 
     fn error(&self, at: &Tree, reason: impl Into<String>) -> SchemaError {
@@ -138,9 +156,7 @@ impl<'a> Parser<'a> {
             _ => return Err(self.error(tree, format!("expected a type, found {}", tree.excerpt()))),
         };
         let kind = match (type_name, tree.as_object().is_some()) {
-            ("record" | "error", true) => return self.record(tree, type_name == "error", namespace),
-            ("enum", true) => return self.enumeration(tree, namespace),
-            ("fixed", true) => return self.fixed(tree, namespace),
+            ("record" | "error" | "enum" | "fixed", true) => return self.named(tree, type_name, namespace),
             ("array", true) => Kind::Array(self.schema(self.required(tree, "items")?, namespace)?),
             ("map", true) => Kind::Map(self.schema(self.required(tree, "values")?, namespace)?),
             _ => match Kind::primitive(type_name) {
@@ -151,11 +167,57 @@ impl<'a> Parser<'a> {
         Ok(self.add(kind, tree))
     }
 
-    fn lookup(&self, at: &Tree, name: &str, namespace: &str) -> Parsed<NodeId> {
-        let found = self.names.get(Name::new(name, namespace).full()).or_else(|| self.names.get(name));
-        found.copied().ok_or_else(|| {
-            self.error(at, format!("unknown type {}; define it before its first use, or add a reference", at.excerpt()))
-        })
+    /// Java's parser accepts a second definition of a type if it equals the first.
+    fn named(&mut self, tree: &Tree, type_name: &str, namespace: &str) -> Parsed<NodeId> {
+        let id = match type_name {
+            "enum" => self.enumeration(tree, namespace)?,
+            "fixed" => self.fixed(tree, namespace)?,
+            _ => self.record(tree, type_name == "error", namespace)?,
+        };
+        let name = self.nodes[id.0].label();
+        let first = self.names.get(name).copied().unwrap_or(id);
+        if first == id {
+            self.complete.insert(id);
+        } else if self.complete.contains(&first) && self.is_equal(first, id) {
+            // Nothing refers to this node. Without its name, it does not count as another type.
+            self.nodes[id.0].kind = Kind::Null;
+        } else {
+            return Err(self.error(tree, format!("the type {name} is defined twice, in different ways")));
+        }
+        Ok(first)
+    }
+
+    fn is_equal(&self, a: NodeId, b: NodeId) -> bool {
+        let same = |a: &NodeId, b: &NodeId| a == b || self.nodes[a.0].name().is_none() && self.is_equal(*a, *b);
+        let same_field = |(a, b): (&Field, &Field)| {
+            (&a.name, a.default_json(), a.order) == (&b.name, b.default_json(), b.order) && same(&a.node, &b.node)
+        };
+        let (a, b) = (&self.nodes[a.0], &self.nodes[b.0]);
+        let is_same_kind = match (&a.kind, &b.kind) {
+            (Kind::Enum(a), Kind::Enum(b)) => a.symbols == b.symbols,
+            (Kind::Fixed(a), Kind::Fixed(b)) => a.size == b.size,
+            (Kind::Array(a), Kind::Array(b)) | (Kind::Map(a), Kind::Map(b)) => same(a, b),
+            (Kind::Union(a), Kind::Union(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
+            (Kind::Record(a), Kind::Record(b)) => {
+                a.fields.len() == b.fields.len() && a.fields.iter().zip(&b.fields).all(same_field)
+            }
+            (a, b) => a.type_name() == b.type_name(),
+        };
+        is_same_kind && a.properties().collect::<HashSet<_>>() == b.properties().collect::<HashSet<_>>()
+    }
+
+    /// A type that is not defined yet gets a node with its name, which the definition replaces.
+    fn lookup(&mut self, at: &Tree, given: &str, namespace: &str) -> Parsed<NodeId> {
+        let name = Name::new(given, namespace);
+        let defined = self.names.get(name.full()).or_else(|| self.names.get(given));
+        if let Some(id) = defined.or_else(|| self.undefined.get(name.full()).map(|(id, _)| id)) {
+            return Ok(*id);
+        }
+        self.count_name(&name, at)?;
+        let id = self.add(Kind::Fixed(Fixed { name: name.clone(), size: 0 }), at);
+        self.undefined.insert(name.full().to_owned(), (id, at.clone()));
+        self.has_forward_references = true;
+        Ok(id)
     }
 
     fn union(&mut self, tree: &Tree, branches: &[Tree], namespace: &str) -> Parsed<NodeId> {
@@ -196,10 +258,15 @@ impl<'a> Parser<'a> {
 
     /// Adds a named type. A document may repeat a type of an earlier one, since two references can share a type.
     fn define(&mut self, name: &Name, kind: Kind, tree: &Tree) -> Parsed<NodeId> {
-        let id = self.add(kind, tree);
-        if self.names.insert(name.full().to_owned(), id).is_some_and(|earlier| earlier.0 >= self.first_own) {
-            return Err(self.error(tree, format!("the type {} is defined twice", name.full())));
+        let mut id = self.add(kind, tree);
+        if self.names.get(name.full()).is_some_and(|earlier| earlier.0 >= self.first_own) {
+            return Ok(id);
         }
+        if let Some((reserved, _)) = self.undefined.remove(name.full()) {
+            self.nodes.swap_remove(reserved.0);
+            id = reserved;
+        }
+        self.names.insert(name.full().to_owned(), id);
         self.nodes[id.0].doc = doc(tree);
         self.count_name(name, tree)?;
         for alias in self.aliases(tree)? {
@@ -284,6 +351,11 @@ impl<'a> Parser<'a> {
         };
         self.define(&name, Kind::Fixed(Fixed { name: name.clone(), size: size as usize }), tree)
     }
+}
+
+/// The default of a float or a double that is given as a string, in Java's syntax.
+pub(super) fn java_float(text: &str) -> Option<f64> {
+    text.trim().parse().ok().or_else(|| text.trim().strip_suffix(['f', 'F', 'd', 'D'])?.parse().ok())
 }
 
 fn doc(tree: &Tree) -> Option<String> {

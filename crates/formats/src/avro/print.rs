@@ -162,7 +162,7 @@ impl Printer<'_> {
         };
         let number = match (kind, &value.value) {
             (Kind::Float | Kind::Double, Value::Number(digits)) if self.normalize => digits.parse().ok(),
-            (Kind::Float | Kind::Double, Value::String(digits)) => digits.parse().ok(),
+            (Kind::Float | Kind::Double, Value::String(digits)) => super::parse::java_float(digits),
             (Kind::Array(inner), Value::Array(items)) if self.normalize => {
                 return self.list(items, |printer, item| printer.default(*inner, item));
             }

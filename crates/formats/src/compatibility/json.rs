@@ -292,7 +292,8 @@ impl<'a> Comparison<'a> {
                 |error| SchemaError::new(format!("cannot match the pattern {:?}: {error}", shorten(pattern.clone())));
             if !self.patterns.contains_key(pattern.as_str()) {
                 self.report.spend(COMPILE_STEPS)?;
-                let mut builder = RegexBuilder::new(pattern);
+                let translated = crate::json::pattern::translate(pattern).map_err(SchemaError::new)?;
+                let mut builder = RegexBuilder::new(&translated.text);
                 builder.backtrack_limit(MAX_PATTERN_BACKTRACKING).delegate_size_limit(MAX_PATTERN_BYTES);
                 self.patterns.insert(pattern, builder.build().map_err(failed)?);
             }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 
 use super::{Checked, Report};
-use crate::protobuf::ProtobufSchema;
+use crate::protobuf::{ProtobufSchema, has_presence};
 
 pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &mut Report) -> Checked {
     let (reader, writer) = (reader.file(), writer.file());
@@ -44,7 +44,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
                 let explanation = format!("the oneof {oneof} has this field in {{writer}} but not in {{reader}}");
                 report.add("ONEOF_FIELD_REMOVED", Some(describe(&written)), None, &explanation);
             }
-            (None, Some(read)) if read_oneof.is_none() => fields(&read, &written, report),
+            (_, Some(read)) => fields(&read, &written, report),
             (None, None) if written.cardinality() == Cardinality::Required => {
                 let explanation = "the field is required in {writer} and missing in {reader}";
                 report.add("REQUIRED_FIELD_REMOVED", Some(describe(&written)), None, explanation);
@@ -86,6 +86,9 @@ fn moves_into(oneof: &OneofDescriptor, writer: &MessageDescriptor, report: &mut 
 fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, report: &mut Report) {
     let broken = match (map_types(reader), map_types(writer)) {
         (Some(read), Some(written)) => type_change(&read.0, &written.0).or_else(|| type_change(&read.1, &written.1)),
+        (None, None) if reader.is_group() != writer.is_group() => {
+            Some(("FIELD_KIND_CHANGED", "a group or a delimited message has its own encoding; use a new field number"))
+        }
         (None, None) => type_change(&reader.kind(), &writer.kind()).or_else(|| label_change(reader, writer)),
         _ => Some(("FIELD_KIND_CHANGED", "a map cannot replace a field that is not a map, or the reverse")),
     };
@@ -133,8 +136,8 @@ fn label(field: &FieldDescriptor) -> Option<&'static str> {
         Cardinality::Required => Some("required"),
         Cardinality::Optional => {
             let is_proto2 = field.parent_file().syntax() == Syntax::Proto2;
-            let is_written =
-                field.field_descriptor_proto().proto3_optional() || (is_proto2 && oneof_name(field).is_none());
+            let is_written = field.field_descriptor_proto().proto3_optional()
+                || (is_proto2 && has_presence(field) && oneof_name(field).is_none());
             is_written.then_some("optional")
         }
     }

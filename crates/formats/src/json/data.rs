@@ -1,28 +1,42 @@
 //! Validates JSON payloads with the `jsonschema` crate, and removes their white space.
 
-use std::error::Error;
+use std::collections::HashMap;
 
-use jsonschema::{Retrieve, Uri, Validator};
+use jsonschema::{Draft, PatternOptions, PatternSyntax, Validator};
 use serde_json::Value;
 
 use super::JsonSchema;
-use super::documents::{DEFAULT_BASE, Draft};
+use super::bundle::{Bundle, bundle};
 use super::metered::{self, Metered, MeteredJson, STEPS_PER_ERROR};
+use super::model::Model;
+use super::pattern::MAX_COMPILED_BYTES;
 use crate::DataError;
-use crate::schema::limits::{MAX_DATA_DEPTH, MAX_VALIDATION_STEPS, VALIDATION_STEPS_PER_BYTE};
-use crate::schema::{ResolvedReference, SchemaError};
+use crate::schema::SchemaError;
+use crate::schema::limits::{MAX_DATA_DEPTH, MAX_PATTERN_BYTES, MAX_VALIDATION_STEPS, VALIDATION_STEPS_PER_BYTE};
 use crate::tree::shorten;
 
 /// The validator recurses once for each subschema that applies at each level of a document.
 const MAX_VALIDATION_DEPTH: usize = 600;
 
+#[derive(Debug)]
+pub(super) struct Compiled {
+    validator: Validator<MeteredJson>,
+    /// The original of each translated pattern, for error messages.
+    patterns: HashMap<String, String>,
+}
+
 impl JsonSchema {
+    /// Checks that this schema can validate values. A registry requires that of a new version.
+    pub fn check_usable(&self) -> Result<(), SchemaError> {
+        self.compile(MAX_PATTERN_BYTES).map(drop)
+    }
+
     /// Checks that a JSON document is valid under this schema. `format` is not checked.
     ///
-    /// The error is [`crate::Error::InvalidValue`], or [`crate::Error::InvalidSchema`] if the schema breaks a rule of
-    /// its draft that registration does not enforce.
+    /// The error is [`crate::Error::InvalidValue`], or [`crate::Error::InvalidSchema`] if the schema fails
+    /// [`Self::check_usable`].
     pub fn validate(&self, json: &[u8]) -> Result<(), crate::Error> {
-        let validator = self.validator.get_or_init(|| self.build_validator()).as_ref().map_err(SchemaError::clone)?;
+        let compiled = self.validator.get_or_init(|| self.compile(usize::MAX)).as_ref().map_err(SchemaError::clone)?;
         let invalid = |reason: &dyn std::fmt::Display| crate::Error::InvalidValue(DataError::new(reason));
         let document: Value = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
         let limit = MAX_DATA_DEPTH.min(MAX_VALIDATION_DEPTH / self.model.height);
@@ -30,10 +44,10 @@ impl JsonSchema {
             return Err(invalid(&format_args!("the value nests deeper than the limit of {limit}")));
         }
         let steps = MAX_VALIDATION_STEPS.saturating_add(json.len().saturating_mul(VALIDATION_STEPS_PER_BYTE));
-        match metered::within(steps, || validator.is_valid(Metered(&document))) {
+        match metered::within(steps, || compiled.validator.is_valid(Metered(&document))) {
             Some(true) => Ok(()),
             Some(false) => {
-                Err(crate::Error::InvalidValue(self.explain(validator, &document, steps).unwrap_or_else(|| {
+                Err(crate::Error::InvalidValue(self.explain(compiled, &document, steps).unwrap_or_else(|| {
                     DataError::new(format_args!(
                         "the value does not match the schema; finding the cause could exceed the limit of {steps} steps"
                     ))
@@ -47,69 +61,48 @@ impl JsonSchema {
     ///
     /// The validator caches verdicts but not errors. It collects those of each branch of each failed `anyOf` and
     /// `oneOf`, so their number can be exponential.
-    fn explain(&self, validator: &Validator<MeteredJson>, document: &Value, steps: usize) -> Option<DataError> {
+    fn explain(&self, compiled: &Compiled, document: &Value, steps: usize) -> Option<DataError> {
         // After the last step, the validator still completes the subschemas of each value that it has entered.
         let errors_after_last_step = self.model.width * (depth(document) + 1);
         if self.model.has_dynamic_references || errors_after_last_step > steps / STEPS_PER_ERROR {
             return None;
         }
-        let error = metered::within(steps, || validator.validate(Metered(document)))?.err()?;
+        let error = metered::within(steps, || compiled.validator.validate(Metered(document)))?.err()?;
         let reason = error.masked_with(shorten(error.instance().to_string())).to_string();
-        Some(DataError::new(reason).within(error.instance_path().as_str()))
+        Some(DataError::new(with_original_pattern(reason, &compiled.patterns)).within(error.instance_path().as_str()))
     }
 
-    fn build_validator(&self) -> Result<Validator<MeteredJson>, SchemaError> {
-        let draft = match Draft::of(&self.tree).unwrap_or(Draft::Seven) {
-            Draft::Four => jsonschema::Draft::Draft4,
-            Draft::Six => jsonschema::Draft::Draft6,
-            Draft::Seven => jsonschema::Draft::Draft7,
-            Draft::Of2019 => jsonschema::Draft::Draft201909,
-            Draft::Of2020 => jsonschema::Draft::Draft202012,
-        };
-        let text = self.print(false);
-        if self.model.has_dynamic_references {
-            // A cycle that reads no value spends no step. Registration accepts it, so that stored schemas load.
-            super::model(&text, &crate::tree::parse(&text)?, &Vec::from_iter(&self.references), true)?;
+    fn compile(&self, max_pattern_bytes: usize) -> Result<Compiled, SchemaError> {
+        let unusable = |reason: String| SchemaError::new(format!("cannot validate with this schema: {reason}"));
+        let (text, references) = (self.print(false), Vec::from_iter(&self.references));
+        let Bundle { schema, patterns, pattern_bytes } =
+            super::with_documents(&text, &crate::tree::parse(&text)?, &references, |documents| {
+                if self.model.has_dynamic_references {
+                    // A cycle that reads no value spends no step. Parsing accepts it, so that stored schemas load.
+                    Model::build(documents, true)?;
+                }
+                bundle(documents)
+            })?;
+        if pattern_bytes > max_pattern_bytes {
+            return Err(unusable(format!("its compiled patterns could exceed the limit of {max_pattern_bytes} bytes")));
         }
-        let schema = serde_json::from_str(&text).map_err(|error| SchemaError::new(error.to_string()))?;
-        let mut references = self.references.iter().filter_map(|reference| serde_json::from_str(&reference.text).ok());
-        if has_zero_divisor(&schema) || references.any(|reference| has_zero_divisor(&reference)) {
-            return Err(SchemaError::new("cannot validate with this schema: multipleOf must be greater than 0"));
+        let engine = PatternOptions::fancy_regex().syntax(PatternSyntax::Engine).size_limit(MAX_COMPILED_BYTES);
+        let options = jsonschema::options_for().with_draft(Draft::Draft202012).should_validate_formats(false);
+        match options.with_pattern_options(engine).offline().build(&schema) {
+            Ok(validator) => Ok(Compiled { validator, patterns }),
+            Err(error) => Err(unusable(match error.instance().as_str().and_then(|text| patterns.get(text)) {
+                Some(pattern) => format!("invalid or unsupported regular expression {}", shorten(pattern.clone())),
+                None => shorten(error.to_string()),
+            })),
         }
-        let options =
-            jsonschema::options_for().with_draft(draft).with_base_uri(DEFAULT_BASE).should_validate_formats(false);
-        let built = options.with_retriever(References(self.references.clone())).build(&schema);
-        built.map_err(|error| {
-            SchemaError::new(format!("cannot validate with this schema: {}", shorten(error.to_string())))
-        })
     }
 }
 
-/// Serves the schema's references, and nothing else.
-struct References(Vec<ResolvedReference>);
-
-impl Retrieve for References {
-    fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        let uri = uri.as_str();
-        let is_named = |reference: &&ResolvedReference| {
-            let name = reference.name.trim_start_matches(['.', '/']).trim_end_matches('#');
-            uri.strip_suffix(name).is_some_and(|base| base.is_empty() || base.ends_with('/'))
-        };
-        if let Some(reference) = self.0.iter().filter(is_named).max_by_key(|reference| reference.name.len()) {
-            return Ok(serde_json::from_str(&reference.text)?);
-        }
-        let mut documents = self.0.iter().filter_map(|reference| serde_json::from_str::<Value>(&reference.text).ok());
-        documents.find(|document| document["$id"] == uri).ok_or_else(|| "it is not among the references".into())
-    }
-}
-
-/// The validator panics on `"multipleOf": 0` where its draft's meta-schema does not look, as in `$defs` in draft 7.
-fn has_zero_divisor(schema: &Value) -> bool {
-    match schema {
-        Value::Array(items) => items.iter().any(has_zero_divisor),
-        Value::Object(members) => schema["multipleOf"].as_f64() == Some(0.0) || members.values().any(has_zero_divisor),
-        _ => false,
-    }
+fn with_original_pattern(reason: String, patterns: &HashMap<String, String>) -> String {
+    let restored = reason.rsplit_once(" does not match \"").and_then(|(value, pattern)| {
+        Some(format!("{value} does not match \"{}\"", patterns.get(pattern.strip_suffix('"')?)?))
+    });
+    restored.unwrap_or(reason)
 }
 
 fn depth(value: &Value) -> usize {

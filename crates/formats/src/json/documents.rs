@@ -10,7 +10,7 @@ use crate::schema::{ResolvedReference, SchemaError};
 use crate::tree::{Tree, Value};
 
 /// The base URI of a schema without `$id`.
-pub(super) const DEFAULT_BASE: &str = "https://schemas.invalid/";
+const DEFAULT_BASE: &str = "https://schemas.invalid/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Draft {
@@ -51,6 +51,12 @@ impl<'a> Location<'a> {
         Self { tree, ..self }
     }
 
+    /// The `$dynamicAnchor`, or the empty name for `"$recursiveAnchor": true`.
+    pub fn dynamic_anchor(self) -> Option<&'a str> {
+        let is_recursive = self.tree.get("$recursiveAnchor").is_some_and(|it| matches!(it.value, Value::Bool(true)));
+        self.tree.get("$dynamicAnchor").and_then(Tree::as_str).or(is_recursive.then_some(""))
+    }
+
     pub fn get(self, key: &str) -> Option<Self> {
         self.tree.get(key).map(|tree| self.with(tree))
     }
@@ -69,10 +75,14 @@ pub(super) struct Documents<'a> {
     documents: Vec<Document<'a>>,
     /// Subschemas by absolute URI, and documents by the name of their reference.
     named: HashMap<String, Location<'a>>,
-    /// The base URI of each object that has a `$ref`.
+    /// The base URI of each object.
     bases: HashMap<(usize, usize), Rc<Url>>,
+    /// The base URI around each object with an `$id` that its `$ref` hides, as up to draft 7.
+    outer_bases: HashMap<(usize, usize), Rc<Url>>,
     /// The subschemas with each `$dynamicAnchor`. Those with `$recursiveAnchor` have the empty name.
     dynamic: HashMap<&'a str, Vec<Location<'a>>>,
+    /// The dynamic anchors under each base URI.
+    anchors: HashMap<String, Vec<(&'a str, Location<'a>)>>,
 }
 
 impl<'a> Documents<'a> {
@@ -90,7 +100,14 @@ impl<'a> Documents<'a> {
             root,
             draft: Draft::of(root).unwrap_or(draft),
         }));
-        let mut this = Self { documents, named: HashMap::new(), bases: HashMap::new(), dynamic: HashMap::new() };
+        let mut this = Self {
+            documents,
+            named: HashMap::new(),
+            bases: HashMap::new(),
+            outer_bases: HashMap::new(),
+            dynamic: HashMap::new(),
+            anchors: HashMap::new(),
+        };
         let default = Url::parse(DEFAULT_BASE).map_err(|error| SchemaError::new(error.to_string()))?;
         let root_base = this.id(this.root(0)).and_then(|id| join(&default, id)).unwrap_or_else(|| default.clone());
         for document in 0..this.documents.len() {
@@ -138,21 +155,27 @@ impl<'a> Documents<'a> {
                 if let Some(own) = &own {
                     self.named.entry(own.as_str().trim_end_matches('#').to_owned()).or_insert(at);
                 }
+                if own.is_some() && at.get("$ref").is_some() && self.draft(at) <= Draft::Seven {
+                    self.outer_bases.insert(at.key(), Rc::clone(base));
+                }
                 let base = own.as_ref().unwrap_or(base);
                 for anchor in ["$anchor", "$dynamicAnchor"].iter().filter_map(|key| at.tree.get(key)?.as_str()) {
                     self.named.entry(format!("{}#{anchor}", without_fragment(base))).or_insert(at);
                 }
-                let recursive = at.tree.get("$recursiveAnchor").map(|_| "");
-                for anchor in at.tree.get("$dynamicAnchor").and_then(Tree::as_str).into_iter().chain(recursive) {
+                if let Some(anchor) = at.dynamic_anchor() {
                     self.dynamic.entry(anchor).or_default().push(at);
+                    self.anchors.entry(without_fragment(base).to_owned()).or_default().push((anchor, at));
                 }
-                if ["$ref", "$dynamicRef", "$recursiveRef"].iter().any(|key| members.contains_key(*key)) {
-                    self.bases.insert(at.key(), Rc::clone(base));
-                }
+                self.bases.insert(at.key(), Rc::clone(base));
                 members.values().for_each(|member| self.walk(at.with(member), base));
             }
             _ => {}
         }
+    }
+
+    /// The dynamic anchors of the schema resource that contains `at`.
+    pub fn dynamic_anchors(&self, at: Location<'a>) -> &[(&'a str, Location<'a>)] {
+        self.bases.get(&at.key()).and_then(|base| self.anchors.get(without_fragment(base))).map_or(&[], Vec::as_slice)
     }
 
     /// Every subschema that the `$dynamicRef` or the `$recursiveRef` of the object `from` can lead to.
@@ -171,8 +194,12 @@ impl<'a> Documents<'a> {
 
     /// The subschema that the `$ref` of the object `from` names.
     pub fn resolve(&self, from: Location<'a>, reference: &str) -> Option<Location<'a>> {
+        let mut bases = [&self.outer_bases, &self.bases].into_iter().filter_map(|bases| bases.get(&from.key()));
+        bases.find_map(|base| self.resolve_against(base, from, reference))
+    }
+
+    fn resolve_against(&self, base: &Url, from: Location<'a>, reference: &str) -> Option<Location<'a>> {
         let (path, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let base = self.bases.get(&from.key())?;
         let uri = if path.is_empty() { Some(Url::clone(base)) } else { join(base, path) };
         let uri = uri.as_ref().map_or(path, without_fragment);
         let own = path.is_empty().then(|| self.root(from.document));

@@ -1,9 +1,11 @@
 //! JSON Schema, drafts 4 to 2020-12. A schema without `$schema` is draft 7.
 
+mod bundle;
 mod data;
 mod documents;
 mod metered;
 pub(crate) mod model;
+pub(crate) mod pattern;
 
 use std::sync::OnceLock;
 
@@ -20,13 +22,13 @@ pub struct JsonSchema {
     pub(crate) model: Model,
     references: Vec<ResolvedReference>,
     /// Built on first use, since a registry validates no data.
-    validator: OnceLock<Result<jsonschema::Validator<metered::MeteredJson>, SchemaError>>,
+    validator: OnceLock<Result<data::Compiled, SchemaError>>,
 }
 
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         let tree = crate::tree::parse(text)?;
-        let model = model(text, &tree, references, false)?;
+        let model = with_documents(text, &tree, references, |documents| Model::build(documents, false))?;
         Ok(Self { tree, model, references: references.iter().copied().cloned().collect(), validator: OnceLock::new() })
     }
 
@@ -41,15 +43,15 @@ impl JsonSchema {
     }
 }
 
-fn model(
+fn with_documents<T>(
     text: &str,
     tree: &Tree,
     references: &[&ResolvedReference],
-    follows_dynamic: bool,
-) -> Result<Model, SchemaError> {
+    build: impl FnOnce(&Documents<'_>) -> Result<T, SchemaError>,
+) -> Result<T, SchemaError> {
     let parse = |reference: &&ResolvedReference| {
         crate::tree::parse(&reference.text).map_err(|error| error.in_reference(&reference.name))
     };
     let trees = references.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    Model::build(&Documents::index(text, tree, references, &trees)?, follows_dynamic)
+    build(&Documents::index(text, tree, references, &trees)?)
 }

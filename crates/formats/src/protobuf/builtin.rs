@@ -17,6 +17,10 @@ const FILES: &[(&str, &str, &str)] = &[
     // The path under which Confluent's Python package has the same file.
     ("confluent/types/decimal.proto", "", DECIMAL),
     ("confluent/type/variant.proto", "", "message Variant { bytes metadata = 1; bytes value = 2; }"),
+    // Only code generators read these features, and options need no definitions.
+    ("google/protobuf/cpp_features.proto", "", ""),
+    ("google/protobuf/go_features.proto", "", ""),
+    ("google/protobuf/java_features.proto", "", ""),
     (
         "google/type/calendar_period.proto",
         "",

@@ -1,13 +1,16 @@
 //! Schemas that arrive as a serialized `FileDescriptorProto`. They are printed, and the text is compiled, so that the
 //! stored text is known to be valid.
 
-use prost_reflect::prost::DecodeError;
+use prost_reflect::prost::encoding::decode_key;
+use prost_reflect::prost::{DecodeError, Message};
 use prost_reflect::prost_types::uninterpreted_option::NamePart;
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, ReflectMessage, Value};
 
+use super::link::OPAQUE_OPTION;
+use super::parse::EDITIONS;
 use super::print::{self, Style};
-use super::{ProtobufSchema, compile};
+use super::{ProtobufSchema, compile, element};
 use crate::schema::{ResolvedReference, SchemaError};
 
 pub(super) fn compile(bytes: &[u8], references: &[&ResolvedReference]) -> Result<ProtobufSchema, SchemaError> {
@@ -35,6 +38,12 @@ pub(super) fn with_options_as_text(
     let file_type = pool.and_then(|pool| pool.get_message_by_name(standard.full_name())).unwrap_or(standard);
     let mut file = DynamicMessage::decode(file_type, bytes)?;
     file.clear_field_by_name("source_code_info");
+    let edition = element::enum_number(&file, "edition");
+    if let Some((year, _)) = EDITIONS.into_iter().find(|(_, number)| Some(*number) == edition) {
+        let [bundled, released] = element::UTF8_NONE;
+        element::renumber_utf8_validation(&mut file, released, bundled);
+        file.set_field_by_name("syntax", Value::String(year.to_owned()));
+    }
     rewrite_options(&mut file)?;
     file.transcode_to()
 }
@@ -62,6 +71,14 @@ fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError
             let option = UninterpretedOption { name, ..option_value(&kind, value) };
             prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);
         }
+    }
+    for field in options.unknown_fields().filter(|field| field.number() == OPAQUE_OPTION) {
+        let mut bytes = Vec::new();
+        field.encode(&mut bytes);
+        let mut bytes = &bytes[..];
+        decode_key(&mut bytes)?;
+        let option = UninterpretedOption::decode_length_delimited(bytes)?;
+        prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);
     }
     DynamicMessage::decode(options.descriptor(), &encoded[..])
 }

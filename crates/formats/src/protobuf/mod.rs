@@ -4,8 +4,12 @@ pub(crate) mod binary;
 mod builtin;
 mod compile;
 mod descriptor;
+mod element;
 mod encode;
+mod link;
+mod lower;
 mod options;
+mod parse;
 mod print;
 mod to_json;
 mod well_known;
@@ -17,6 +21,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 pub(crate) use self::encode::{check_numbers, encode};
+pub use self::lower::has_presence;
 use self::print::Style;
 pub(crate) use self::to_json::to_json;
 pub(crate) use self::well_known::TYPE_KEY;
@@ -26,6 +31,8 @@ use crate::schema::{ResolvedReference, SchemaError};
 #[derive(Debug)]
 pub struct ProtobufSchema {
     file: FileDescriptor,
+    /// The serialized descriptor for clients. Unlike `file`, it is never lowered to proto2.
+    descriptor: Vec<u8>,
     /// The stored text, which has type names and options as they were written.
     text: String,
 }
@@ -42,7 +49,7 @@ impl ProtobufSchema {
             .unwrap_or_else(|_| Err(SchemaError::new("the Protobuf compiler failed on this schema")))
     }
 
-    /// The file's descriptor. Its pool has the imports.
+    /// The file's descriptor. Its pool has the imports. It can be lowered to proto2: see [`has_presence`].
     pub fn file(&self) -> &FileDescriptor {
         &self.file
     }
@@ -78,19 +85,15 @@ impl ProtobufSchema {
         if !normalize {
             return self.text.clone();
         }
-        let resolved = descriptor::with_options_as_text(&self.file.encode_to_vec(), Some(self.file.parent_pool()));
+        let resolved = descriptor::with_options_as_text(&self.descriptor, Some(self.file.parent_pool()));
         resolved.map_or_else(|_| self.text.clone(), |file: FileDescriptorProto| print::print(&file, Style::Normalized))
     }
 
     pub(crate) fn serialized(&self) -> String {
-        STANDARD.encode(self.file.encode_to_vec())
+        STANDARD.encode(&self.descriptor)
     }
 }
 
 fn declared_children(message: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
     message.child_messages().filter(|child| !child.is_map_entry())
-}
-
-pub(crate) fn has_presence(field: &prost_reflect::FieldDescriptor) -> bool {
-    field.supports_presence()
 }

@@ -7,12 +7,17 @@ use prost_reflect::prost_types::UninterpretedOption;
 
 use crate::schema::limits::MAX_PROTOBUF_NESTING;
 
-/// The name and the value of an option, as they are printed.
-pub(super) fn option(option: &UninterpretedOption) -> (String, String) {
+/// The name of an option, as it is printed.
+pub(super) fn name(option: &UninterpretedOption) -> String {
     let parts = option
         .name
         .iter()
         .map(|part| if part.is_extension { format!("({})", part.name_part) } else { part.name_part.clone() });
+    parts.collect::<Vec<_>>().join(".")
+}
+
+/// The name and the value of an option, as they are printed.
+pub(super) fn option(option: &UninterpretedOption) -> (String, String) {
     let value = if let Some(text) = &option.string_value {
         quote(text)
     } else if let Some(text) = &option.aggregate_value {
@@ -23,7 +28,7 @@ pub(super) fn option(option: &UninterpretedOption) -> (String, String) {
         let number = option.positive_int_value.map(i128::from).or(option.negative_int_value.map(i128::from));
         number.map_or_else(|| option.identifier_value().to_owned(), |number| number.to_string())
     };
-    (parts.collect::<Vec<_>>().join("."), value)
+    (name(option), value)
 }
 
 /// A string literal.

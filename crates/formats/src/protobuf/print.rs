@@ -10,8 +10,9 @@ use prost_reflect::prost_types::{
 };
 
 use super::options::{self, bracketed, indent, quote};
+use super::parse::{VISIBILITY, edition_of};
 
-const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
+pub(super) const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
 
 /// The field numbers of descriptor.proto that make up the paths of source locations.
 mod path {
@@ -49,12 +50,13 @@ pub(super) fn print(file: &FileDescriptorProto, style: Style) -> String {
         starts.entry(&location.path[..]).or_default().extend(location.span.get(..2));
     }
     starts.values_mut().for_each(|starts| starts.sort_unstable());
-    Printer { style, is_proto3: file.syntax() == "proto3", starts }.file(file)
+    Printer { style, is_proto3: file.syntax() == "proto3", is_edition: edition_of(file).is_some(), starts }.file(file)
 }
 
 struct Printer<'a> {
     style: Style,
     is_proto3: bool,
+    is_edition: bool,
     /// The line and column of the statements with each path.
     starts: HashMap<&'a [i32], Vec<&'a [i32]>>,
 }
@@ -70,7 +72,9 @@ impl Printer<'_> {
     fn file(&self, file: &FileDescriptorProto) -> String {
         let mut out = String::new();
         let has_syntax = file.syntax.is_some() || self.starts.contains_key(&[path::FILE_SYNTAX][..]);
-        if has_syntax && (self.is_proto3 || !self.is_sorted()) {
+        if self.is_edition {
+            out += &format!("edition = \"{}\";\n", file.syntax());
+        } else if has_syntax && (self.is_proto3 || !self.is_sorted()) {
             out += &format!(
                 "syntax = {};\n",
                 quote(file.syntax.as_deref().filter(|name| !name.is_empty()).unwrap_or("proto2").as_bytes())
@@ -130,7 +134,7 @@ impl Printer<'_> {
         let types = self.types(siblings, &message.enum_type, &[path, &[path::NESTED_ENUM]].concat());
         let ranges = ranges.into_iter().map(|(_, statement)| statement).collect();
         block(
-            head,
+            &(self.visibility(options_of!(message)) + head),
             &[reserved, self.option_statements(options_of!(message)), plain, oneofs.collect(), ranges, extends, types],
         )
     }
@@ -139,7 +143,9 @@ impl Printer<'_> {
         let label = match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
-            Label::Optional if field.proto3_optional() || !(self.is_proto3 || is_in_oneof) => "optional ",
+            Label::Optional if field.proto3_optional() || !(self.is_proto3 || self.is_edition || is_in_oneof) => {
+                "optional "
+            }
             Label::Optional => "",
         };
         let (name, number, options) = (field.name(), field.number(), self.field_options(field));
@@ -196,7 +202,9 @@ impl Printer<'_> {
         let mut values: Vec<_> = enumeration.value.iter().collect();
         // proto3 requires the zero value first, also before negative ones.
         if self.is_sorted() {
-            values.sort_by_key(|value| (self.is_proto3 && value.number() != 0, value.number(), value.name()));
+            // In an edition, the first value is the default, whatever its number.
+            let sorted = values.get_mut(usize::from(self.is_edition)..).unwrap_or_default();
+            sorted.sort_by_key(|value| (self.is_proto3 && value.number() != 0, value.number(), value.name()));
         }
         let reserved = enumeration.reserved_range.iter().map(|range| (range.start(), range.end())).collect();
         let mut body = self.reserved(reserved, i32::MAX, &enumeration.reserved_name, path, path::ENUM_RESERVED);
@@ -205,7 +213,7 @@ impl Printer<'_> {
             body +=
                 &format!("{} = {}{};\n", value.name(), value.number(), option_list(&self.options(options_of!(value))));
         }
-        block(&format!("enum {}", enumeration.name()), &[body])
+        block(&format!("{}enum {}", self.visibility(options_of!(enumeration)), enumeration.name()), &[body])
     }
 
     fn service(&self, service: &ServiceDescriptorProto) -> String {
@@ -228,8 +236,19 @@ impl Printer<'_> {
         }
     }
 
+    fn visibility(&self, options: &[UninterpretedOption]) -> String {
+        let option = options.iter().find(|option| self.is_visibility(option));
+        option.map(|option| format!("{} ", option.identifier_value())).unwrap_or_default()
+    }
+
+    fn is_visibility(&self, option: &UninterpretedOption) -> bool {
+        self.is_edition
+            && options::name(option) == VISIBILITY
+            && matches!(option.identifier_value(), "export" | "local")
+    }
+
     fn options(&self, options: &[UninterpretedOption]) -> Vec<String> {
-        let mut options: Vec<_> = options.iter().map(options::option).collect();
+        let mut options: Vec<_> = options.iter().filter(|it| !self.is_visibility(it)).map(options::option).collect();
         if self.is_sorted() {
             options.sort_by(|a, b| a.0.trim_start_matches('(').cmp(b.0.trim_start_matches('(')));
         }
@@ -254,7 +273,13 @@ impl Printer<'_> {
     }
 
     fn reserved(&self, ranges: Vec<(i32, i32)>, max: i32, names: &[String], path: &[i32], tags: [i32; 2]) -> String {
-        let mut names: Vec<_> = names.iter().map(|name| quote(name.as_bytes())).collect();
+        let is_bare = |name: &str| {
+            self.is_edition
+                && name.starts_with(|c: char| !c.is_ascii_digit())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        };
+        let mut names: Vec<_> =
+            names.iter().map(|name| if is_bare(name) { name.clone() } else { quote(name.as_bytes()) }).collect();
         if self.is_sorted() {
             names.sort();
         }
@@ -319,7 +344,7 @@ fn is_entry_of(message: &DescriptorProto, field: &FieldDescriptorProto) -> bool 
 }
 
 /// The default JSON name of a field.
-fn camel_case(name: &str) -> String {
+pub(super) fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |mut out, word| {

@@ -31,6 +31,8 @@ pub const MAX_DATA_DEPTH: usize = 100;
 pub const MAX_VALIDATION_STEPS: usize = 10_000_000;
 /// The steps that each byte of the payload adds to [`MAX_VALIDATION_STEPS`].
 pub const VALIDATION_STEPS_PER_BYTE: usize = 100;
+/// The estimated size of all compiled regular expressions of a new JSON Schema.
+pub const MAX_PATTERN_BYTES: usize = 256 << 20;
 /// Items and fields of an Avro record that take no bytes, such as nulls, beyond what the payload's size accounts for.
 pub const MAX_EMPTY_VALUES: usize = 1 << 20;
 /// The digits of an Avro decimal.

@@ -6,7 +6,7 @@
 use serde_json::Value;
 use vltava_formats::schema::{Direction, Policy, Schema};
 
-fn cases(name: &str) -> Vec<Value> {
+pub fn cases(name: &str) -> Vec<Value> {
     let own = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats/vectors");
     let directory = std::env::var("VLTAVA_SCHEMA_VECTORS").unwrap_or_else(|_| own.to_owned());
     let text = std::fs::read_to_string(format!("{directory}/{name}.jsonl")).unwrap();

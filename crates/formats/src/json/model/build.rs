@@ -293,7 +293,7 @@ impl<'a> Builder<'a> {
     }
 
     fn pattern(&self, at: Location<'a>, pattern: &str) -> Built<String> {
-        match fancy_regex::Expr::parse_tree(pattern) {
+        match crate::json::pattern::translate(pattern) {
             Ok(_) => Ok(pattern.to_owned()),
             Err(error) => Err(self.documents.error(at, format!("invalid regular expression: {error}"))),
         }

@@ -1,0 +1,216 @@
+//! Rewrites a schema of any draft and its references as one schema of draft 2020-12, for the validator.
+//!
+//! References are resolved and patterns are translated as for registration, and only the keywords that validate are
+//! kept. So the validator accepts the schemas that register, although its own rules are stricter.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::{Map, Value, json};
+
+use super::documents::{Documents, Draft, Location};
+use super::pattern;
+use crate::schema::SchemaError;
+use crate::schema::limits::{MAX_COMPARISON_STEPS, MAX_TOTAL_BYTES};
+use crate::tree::{self, Numbers};
+
+/// The size of the names, values and patterns in a bundle. A subschema is copied for each `$ref` to it or to a parent.
+const MAX_BUNDLE_BYTES: usize = 4 * MAX_TOTAL_BYTES;
+/// What a keyword or a subschema counts against that limit.
+const ITEM_BYTES: usize = MAX_BUNDLE_BYTES / MAX_COMPARISON_STEPS;
+
+type Built<T> = Result<T, SchemaError>;
+/// The dynamic scope: the outermost subschema with each dynamic anchor.
+type Scope<'a> = BTreeMap<&'a str, Location<'a>>;
+
+#[derive(Default)]
+pub(super) struct Bundle {
+    pub schema: Value,
+    /// The original of each translated pattern.
+    pub patterns: HashMap<String, String>,
+    /// Their estimated size after compiling.
+    pub pattern_bytes: usize,
+}
+
+pub(super) fn bundle<'a>(documents: &'a Documents<'a>) -> Built<Bundle> {
+    let mut builder =
+        Builder { documents, bundle: Bundle::default(), targets: Vec::new(), indexes: HashMap::new(), bytes: 0 };
+    let root = documents.root(0);
+    let scope = builder.enter(root, &Scope::new())?;
+    let mut schema = builder.schema(root, &scope)?;
+    let mut next = 0;
+    while let Some((at, scope)) = builder.targets.get(next).cloned() {
+        schema["$defs"][next.to_string()] = builder.schema(at, &scope)?;
+        next += 1;
+    }
+    Ok(Bundle { schema, ..builder.bundle })
+}
+
+struct Builder<'a> {
+    documents: &'a Documents<'a>,
+    bundle: Bundle,
+    /// The subschemas that references lead to, and the index of each by the keys of these locations.
+    targets: Vec<(Location<'a>, Scope<'a>)>,
+    indexes: HashMap<Vec<(usize, usize)>, usize>,
+    bytes: usize,
+}
+
+impl<'a> Builder<'a> {
+    fn spend(&mut self, bytes: usize) -> Built<()> {
+        self.bytes += ITEM_BYTES + bytes;
+        if self.bytes > MAX_BUNDLE_BYTES {
+            return Err(SchemaError::new(format!("the expanded schema exceeds the limit of {MAX_BUNDLE_BYTES} bytes")));
+        }
+        Ok(())
+    }
+
+    fn enter(&mut self, at: Location<'a>, outer: &Scope<'a>) -> Built<Scope<'a>> {
+        let scope: Scope<'a> = self.documents.dynamic_anchors(at).iter().copied().chain(outer.clone()).collect();
+        self.spend(scope.len() * ITEM_BYTES)?;
+        Ok(scope)
+    }
+
+    fn schema(&mut self, at: Location<'a>, scope: &Scope<'a>) -> Built<Value> {
+        self.spend(0)?;
+        let Some(members) = at.tree.as_object() else {
+            return Ok(Value::Bool(!matches!(at.tree.value, tree::Value::Bool(false))));
+        };
+        let inner = at.get("$id").map(|_| self.enter(at, scope)).transpose()?;
+        let draft = self.documents.draft(at);
+        // Up to draft 7, `$ref` hides the keywords beside it.
+        let is_reference = draft <= Draft::Seven && at.get("$ref").is_some();
+        let mut out = Map::new();
+        for (keyword, value) in members.iter() {
+            self.spend(0)?;
+            if first_draft(keyword) <= draft && (!is_reference || keyword == "$ref") {
+                let rewritten = self.keyword(at, keyword, at.with(value), inner.as_ref().unwrap_or(scope))?;
+                out.extend(rewritten.map(|(keyword, value)| (keyword.to_owned(), value)));
+            }
+        }
+        Ok(Value::Object(out))
+    }
+
+    /// One keyword of `parent` in draft 2020-12. Registration has checked the type of its value wherever it applies.
+    fn keyword(
+        &mut self,
+        parent: Location<'a>,
+        keyword: &'a str,
+        at: Location<'a>,
+        scope: &Scope<'a>,
+    ) -> Built<Option<(&'a str, Value)>> {
+        use tree::Value::{Array, Bool, Number, Object, String as Text};
+        let is_set = |flag: &str| parent.tree.get(flag).is_some_and(|flag| matches!(flag.value, Bool(true)));
+        let is_tuple = parent.tree.get("items").is_some_and(|items| items.as_array().is_some());
+        Ok(Some(match (keyword, &at.tree.value) {
+            ("$ref", Text(uri)) => (keyword, self.reference(parent, keyword, uri, scope)?),
+            // Without an anchor, this is a second `$ref`.
+            ("$dynamicRef" | "$recursiveRef", Text(uri)) => {
+                ("$dynamicRef", self.reference(parent, keyword, uri, scope)?)
+            }
+            ("pattern", Text(pattern)) => (keyword, self.pattern(at, pattern)?.into()),
+            ("minimum", Number(_)) if is_set("exclusiveMinimum") => ("exclusiveMinimum", self.copy(at)?),
+            ("maximum", Number(_)) if is_set("exclusiveMaximum") => ("exclusiveMaximum", self.copy(at)?),
+            ("multipleOf", Number(digits)) if digits.parse().is_ok_and(|divisor: f64| divisor <= 0.0) => {
+                return Err(self.documents.error(at, "multipleOf must be greater than 0"));
+            }
+            ("minLength" | "minItems" | "minProperties", Number(digits)) if digits.starts_with('-') => return Ok(None),
+            ("minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf", Number(_))
+            | ("minLength" | "minItems" | "minProperties" | "minContains", Number(_))
+            | ("maxLength" | "maxItems" | "maxProperties" | "maxContains", Number(_))
+            | ("uniqueItems", Bool(_))
+            | ("type", Text(_))
+            | ("enum", Array(_))
+            | ("const", _) => (keyword, self.copy(at)?),
+            ("type" | "required", Array(_)) => (keyword, self.names(at)?),
+            ("anyOf" | "oneOf", Array(items)) if items.is_empty() => (keyword, json!([false])),
+            ("allOf" | "anyOf" | "oneOf" | "prefixItems" | "items", Array(items)) if !items.is_empty() => {
+                let items = items.iter().map(|item| self.schema(at.with(item), scope)).collect::<Built<_>>()?;
+                (if keyword == "items" { "prefixItems" } else { keyword }, items)
+            }
+            ("additionalItems", _) if is_tuple => ("items", self.schema(at, scope)?),
+            ("items", Object(_) | Bool(_))
+            | ("not" | "if" | "then" | "else" | "contains" | "propertyNames", _)
+            | ("additionalProperties" | "unevaluatedProperties" | "unevaluatedItems", _) => {
+                (keyword, self.schema(at, scope)?)
+            }
+            ("properties" | "patternProperties", Object(_))
+            | ("dependencies" | "dependentRequired" | "dependentSchemas", Object(_)) => {
+                (keyword, self.members(keyword, at, scope)?)
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn members(&mut self, keyword: &str, at: Location<'a>, scope: &Scope<'a>) -> Built<Value> {
+        let mut out = Map::new();
+        for (name, member) in at.tree.as_object().into_iter().flatten() {
+            self.spend(name.len())?;
+            let (at, is_names) = (at.with(member), keyword.starts_with("depend") && member.as_array().is_some());
+            let name = if keyword == "patternProperties" { self.pattern(at, name)? } else { name.clone() };
+            let value = if is_names { self.names(at)? } else { self.schema(at, scope)? };
+            out.insert(name, value);
+        }
+        Ok(Value::Object(out))
+    }
+
+    fn copy(&mut self, at: Location<'_>) -> Built<Value> {
+        let mut text = String::new();
+        at.tree.print(Numbers::AsWritten, false, &mut text);
+        self.spend(text.len() + at.tree.count() * ITEM_BYTES)?;
+        serde_json::from_str(&text).map_err(|error| self.documents.error(at, error.to_string()))
+    }
+
+    /// A list of strings without its duplicates.
+    fn names(&mut self, at: Location<'_>) -> Built<Value> {
+        let copy = self.copy(at)?;
+        let names: indexmap::IndexSet<_> = copy.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        Ok(names.into_iter().collect())
+    }
+
+    fn pattern(&mut self, at: Location<'_>, original: &str) -> Built<String> {
+        let pattern::Translated { mut text, bytes, .. } = pattern::translate(original)
+            .map_err(|reason| self.documents.error(at, format!("invalid regular expression: {reason}")))?;
+        self.spend(original.len() + text.len())?;
+        // Two keys of `patternProperties` can have the same translation.
+        if self.bundle.patterns.get(&text).is_some_and(|other| other != original) {
+            text = format!("(?#{}){text}", self.bundle.patterns.len());
+        }
+        if self.bundle.patterns.insert(text.clone(), original.to_owned()).is_none() {
+            self.bundle.pattern_bytes = self.bundle.pattern_bytes.saturating_add(bytes);
+        }
+        Ok(text)
+    }
+
+    fn reference(&mut self, from: Location<'a>, keyword: &str, uri: &str, scope: &Scope<'a>) -> Built<Value> {
+        self.spend(uri.len())?;
+        let Some(mut target) = self.documents.resolve(from, uri) else {
+            return match uri.split_once("://json-schema.org/") {
+                Some((_, path)) if path.starts_with("draft-") => Ok(format!("http://json-schema.org/{path}").into()),
+                Some((_, path)) => Ok(format!("https://json-schema.org/{path}").into()),
+                None => Err(self.documents.error(from, format!("{keyword} is neither in the schema nor a reference"))),
+            };
+        };
+        let anchor = uri.split_once('#').map_or("", |(_, fragment)| fragment);
+        if keyword != "$ref" && target.dynamic_anchor() == Some(anchor) {
+            target = scope.get(anchor).copied().unwrap_or(target);
+        }
+        let scope = self.enter(target, scope)?;
+        let key = scope.values().chain([&target]).map(|at| at.key()).collect();
+        let index = self.indexes.entry(key).or_insert_with(|| {
+            self.targets.push((target, scope));
+            self.targets.len() - 1
+        });
+        Ok(format!("#/$defs/{index}").into())
+    }
+}
+
+/// Earlier drafts ignore the keyword.
+fn first_draft(keyword: &str) -> Draft {
+    match keyword {
+        "const" | "contains" | "propertyNames" => Draft::Six,
+        "if" | "then" | "else" => Draft::Seven,
+        "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => Draft::Of2019,
+        "unevaluatedProperties" | "unevaluatedItems" | "$recursiveRef" => Draft::Of2019,
+        "prefixItems" | "$dynamicRef" => Draft::Of2020,
+        _ => Draft::Four,
+    }
+}

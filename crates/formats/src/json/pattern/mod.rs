@@ -1,0 +1,253 @@
+//! Translates the regular expressions of JSON Schema, which are ECMA-262's, to the syntax of `fancy-regex`.
+//!
+//! The syntax is that without flags (Annex B). As with the flag `u`, a character is a code point, and `\p{…}` and
+//! `\u{…}` work. Confluent's registry uses Java's engine, so its common extensions work too: `(?i)`, `(?>…)`, `a++`,
+//! `\Q…\E`, `\x{…}`, `\p{Alnum}`, and `\A`, `\z` and `\Z` at the ends.
+
+mod set;
+
+use self::set::Set;
+
+/// Nested groups. The translation can triple them, and `fancy-regex` allows 64.
+const MAX_NESTING: usize = 20;
+/// The engine copies an expression for each repetition. Beyond this size, it is made to count them instead.
+const MAX_UNROLLED_BYTES: usize = 2 << 20;
+/// The engine's limit on the size of one compiled pattern.
+pub(super) const MAX_COMPILED_BYTES: usize = 32 << 20;
+/// The estimated size of a lookaround, which is compiled separately.
+const LOOKAROUND_BYTES: usize = 4 << 10;
+const WORD: &str = "[0-9A-Za-z_]";
+
+/// A pattern or a part of one, in the engine's syntax.
+#[derive(Default)]
+pub(crate) struct Translated {
+    pub text: String,
+    /// The estimated size after compiling.
+    pub bytes: usize,
+    /// Whether it can match more than the empty string.
+    consumes: bool,
+}
+
+impl Translated {
+    fn assertion(text: &str) -> Self {
+        Self { text: text.to_owned(), bytes: text.matches('(').count() * LOOKAROUND_BYTES, consumes: false }
+    }
+
+    fn append(&mut self, other: &Self) {
+        self.text += &other.text;
+        (self.bytes, self.consumes) = (self.bytes.saturating_add(other.bytes), self.consumes || other.consumes);
+    }
+}
+
+/// The error is the reason why the pattern is invalid.
+type Parsed<T> = Result<T, &'static str>;
+
+/// A pattern that only the engine understands, such as one with `(?x)`, is returned unchanged.
+pub(crate) fn translate(pattern: &str) -> Parsed<Translated> {
+    let run = |all_groups| {
+        let mut parser = Parser { rest: pattern, all_groups, ..Parser::default() };
+        let translated = parser.disjunction(0)?;
+        if parser.rest.is_empty() { Ok((translated, parser.groups)) } else { Err("unmatched ')'") }
+    };
+    // The meaning of `\1` and `\k` depends on the groups of the whole pattern, so a first pass finds them.
+    match run(Groups::default())
+        .and_then(|(first, groups)| if groups.count == 0 { Ok(first) } else { Ok(run(groups)?.0) })
+    {
+        Err(_) if fancy_regex::Expr::parse_tree(pattern).is_ok() => {
+            Ok(Translated { text: pattern.to_owned(), bytes: MAX_COMPILED_BYTES, consumes: true })
+        }
+        other => other,
+    }
+}
+
+/// Capture groups.
+#[derive(Default)]
+struct Groups<'a> {
+    count: usize,
+    by_name: std::collections::HashMap<&'a str, usize>,
+}
+
+#[derive(Default)]
+struct Parser<'a> {
+    rest: &'a str,
+    all_groups: Groups<'a>,
+    /// The groups so far, and those of them that have not ended.
+    groups: Groups<'a>,
+    open_groups: Vec<usize>,
+    /// The flag `s`.
+    is_dot_all: bool,
+}
+
+impl<'a> Parser<'a> {
+    fn take(&mut self, prefix: &str) -> bool {
+        self.rest.strip_prefix(prefix).inspect(|rest| self.rest = rest).is_some()
+    }
+
+    fn take_while(&mut self, accepts: fn(char) -> bool) -> &'a str {
+        let (taken, rest) = self.rest.split_at(self.rest.find(|c| !accepts(c)).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        taken
+    }
+
+    fn character(&mut self) -> Option<char> {
+        self.rest.chars().next().inspect(|first| self.rest = &self.rest[first.len_utf8()..])
+    }
+
+    /// Consumes nothing unless `parse` succeeds.
+    fn attempt<T>(&mut self, parse: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        let start = self.rest;
+        parse(self).or_else(|| {
+            self.rest = start;
+            None
+        })
+    }
+
+    fn enclosed(&mut self, open: &str, accepts: fn(char) -> bool, close: &str) -> Option<&'a str> {
+        self.attempt(|it| {
+            it.take(open).then(|| it.take_while(accepts)).filter(|text| !text.is_empty() && it.take(close))
+        })
+    }
+
+    fn group_name(&mut self, open: &str) -> Option<&'a str> {
+        self.enclosed(open, |c| c.is_alphanumeric() || matches!(c, '_' | '$'), ">")
+    }
+
+    fn disjunction(&mut self, depth: usize) -> Parsed<Translated> {
+        let (mut out, mut is_start) = (Translated::default(), true);
+        while !self.rest.is_empty() && !self.rest.starts_with(')') {
+            if self.take("|") {
+                out.text.push('|');
+                is_start = true;
+            } else if let Some(assertion) = self.assertion(is_start) {
+                out.append(&Translated::assertion(&assertion));
+            } else {
+                let atom = self.atom(depth, &mut out)?;
+                out.append(&self.quantified(atom)?);
+                is_start = false;
+            }
+        }
+        Ok(out)
+    }
+
+    fn assertion(&mut self, is_start: bool) -> Option<String> {
+        let is_end = matches!(self.rest.as_bytes().get(2), None | Some(b'|' | b')'));
+        Some(match () {
+            () if self.take("^") => "^".to_owned(),
+            () if self.take("$") => "$".to_owned(),
+            () if self.take(r"\b") => format!("(?:(?<={WORD})(?!{WORD})|(?<!{WORD})(?={WORD}))"),
+            () if self.take(r"\B") => format!("(?:(?<={WORD})(?={WORD})|(?<!{WORD})(?!{WORD}))"),
+            () if is_start && self.take(r"\A") => r"\A".to_owned(),
+            () if is_end && self.take(r"\z") => r"\z".to_owned(),
+            () if is_end && self.take(r"\Z") => r"(?=\n?\z)".to_owned(),
+            () => self.flags(")")?,
+        })
+    }
+
+    fn flags(&mut self, close: &str) -> Option<String> {
+        let flags = self.enclosed("(?", |c| "imsu-".contains(c), close)?;
+        if let Some((before, _)) = flags.split_once('s') {
+            self.is_dot_all = !before.contains('-');
+        }
+        Some(format!("(?{flags}{close}"))
+    }
+
+    /// What a following quantifier repeats. Of a quoted text that is the last character; the others go to `out`.
+    fn atom(&mut self, depth: usize, out: &mut Translated) -> Parsed<Translated> {
+        if self.attempt(Self::quantifier).is_some() {
+            return Err("a quantifier has nothing to repeat");
+        }
+        if self.rest.starts_with('(') {
+            return self.group(depth + 1);
+        }
+        if let Some(number) = self.attempt(Self::backreference) {
+            // A reference to a group that has not matched matches the empty string.
+            let consumes = number <= self.groups.count && !self.open_groups.contains(&number);
+            let text = if consumes { format!(r"(?:(?({number})\{number}|))") } else { String::new() };
+            return Ok(Translated { text, bytes: LOOKAROUND_BYTES, consumes });
+        }
+        if let Some(quoted) = self.attempt(Self::quoted) {
+            let mut characters = quoted.chars().map(|c| Set::of(c.into()).translate());
+            let last = characters.next_back().unwrap_or_default();
+            characters.for_each(|character| out.append(&character));
+            return Ok(last);
+        }
+        Ok(self.set()?.translate())
+    }
+
+    fn quoted(&mut self) -> Option<&'a str> {
+        let rest = self.rest.strip_prefix(r"\Q")?;
+        let (quoted, _) = rest.split(r"\Q").next()?.split_once(r"\E")?;
+        self.rest = &rest[quoted.len() + 2..];
+        Some(quoted)
+    }
+
+    fn backreference(&mut self) -> Option<usize> {
+        if let Some(name) = self.group_name(r"\k<") {
+            return self.all_groups.by_name.get(name).copied();
+        }
+        let digits = self.enclosed("\\", |c| c.is_ascii_digit(), "").filter(|digits| !digits.starts_with('0'))?;
+        digits.parse().ok().filter(|number| *number <= self.all_groups.count)
+    }
+
+    fn group(&mut self, depth: usize) -> Parsed<Translated> {
+        if depth > MAX_NESTING {
+            return Err("the groups nest too deeply");
+        }
+        let (was_dot_all, open_groups) = (self.is_dot_all, self.open_groups.len());
+        let known = ["(?:", "(?>", "(?=", "(?!", "(?<=", "(?<!"].into_iter().find(|open| self.take(open));
+        let open = known.map(str::to_owned).or_else(|| self.flags(":")).unwrap_or_else(|| {
+            self.groups.count += 1;
+            self.open_groups.push(self.groups.count);
+            match self.group_name("(?<").or_else(|| self.group_name("(?P<")) {
+                Some(name) => _ = self.groups.by_name.insert(name, self.groups.count),
+                None => _ = self.take("("),
+            }
+            "(".to_owned()
+        });
+        let inner = self.disjunction(depth)?;
+        self.is_dot_all = was_dot_all;
+        self.open_groups.truncate(open_groups);
+        let is_lookaround = open.ends_with(['=', '!']);
+        let bytes = inner.bytes.saturating_add(if is_lookaround { LOOKAROUND_BYTES } else { 0 });
+        let group =
+            Translated { text: format!("{open}{})", inner.text), bytes, consumes: inner.consumes && !is_lookaround };
+        if self.take(")") { Ok(group) } else { Err("a group does not end") }
+    }
+
+    /// The minimum and the maximum number of repetitions.
+    fn quantifier(&mut self) -> Option<(u32, Option<u32>)> {
+        let number = |it: &mut Self| Some(it.enclosed("", |c| c.is_ascii_digit(), "")?.parse().unwrap_or(u32::MAX));
+        match self.character()? {
+            '*' => Some((0, None)),
+            '+' => Some((1, None)),
+            '?' => Some((0, Some(1))),
+            '{' => {
+                let min = number(self)?;
+                let max = if self.take(",") { number(self) } else { Some(min) };
+                self.take("}").then_some((min, max))
+            }
+            _ => None,
+        }
+    }
+
+    fn quantified(&mut self, mut atom: Translated) -> Parsed<Translated> {
+        let Some((min, max)) = self.attempt(Self::quantifier) else { return Ok(atom) };
+        let mode = ["?", "+"].into_iter().find(|mode| self.take(mode)).unwrap_or_default();
+        if max.is_some_and(|max| max < min) {
+            return Err("the numbers of a quantifier are out of order");
+        }
+        if !atom.consumes || max == Some(0) {
+            // The engine rejects a repeated assertion. One that is skipped stays for the numbers of its groups.
+            let text = if min == 0 { format!("(?:(?!){}|)", atom.text) } else { atom.text };
+            return Ok(Translated { text, consumes: false, ..atom });
+        }
+        let copies = max.unwrap_or(min).max(1) as usize;
+        match atom.bytes.saturating_mul(copies) {
+            bytes if bytes <= MAX_UNROLLED_BYTES || copies == 1 => atom.bytes = bytes,
+            // An assertion that always holds selects the backtracking engine.
+            _ => atom.text = format!("(?:{}(?!(?!)))", atom.text),
+        }
+        atom.text += &format!("{{{min},{}}}{mode}", max.map(|max| max.to_string()).unwrap_or_default());
+        Ok(atom)
+    }
+}
