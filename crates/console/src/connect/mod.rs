@@ -1,6 +1,7 @@
 //! The pages of Connect. They call a worker's REST API with the user's credentials.
 
 mod actions;
+mod config_topic;
 mod edit;
 mod fields;
 mod secrets;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 use serde_json::Value;
 
+pub(crate) use self::config_topic::RecordMasker;
 use crate::frame::{Connect, Context, Error, Route, url};
 
 const CLASS_KEY: &str = "connector.class";

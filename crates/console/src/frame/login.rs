@@ -9,17 +9,15 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use formats::client::Credentials;
 use security::sasl::Mechanism;
-use vltava_client::raw::RawDialer;
-use vltava_client::{ClientConfig, ConnectFailure};
+use vltava_client::ClientConfig;
 
 use super::config::Login;
+use super::credentials::is_accepted;
 use super::layout::{self, Head};
 use super::request::{SESSION_COOKIE, Visit};
 use super::session::{MAX_LIFETIME, Session, User};
 use super::{Error, Form, Link, Outcome};
 
-/// The time that one broker gets before the next is tried.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_USER_BYTES: usize = 256;
 const MAX_SECRET_BYTES: usize = 32 << 10;
 
@@ -137,21 +135,4 @@ fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Option<User> {
         credentials: Credentials::Bearer(token.to_owned()),
         lifetime: MAX_LIFETIME.min(Duration::from_millis(left_ms)),
     })
-}
-
-async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
-    let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
-    for server in &client.bootstrap_servers {
-        let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
-        match tokio::time::timeout(BROKER_TIMEOUT, dialer.connect(address, BROKER_TIMEOUT)).await {
-            Ok(Ok(_)) => return Ok(true),
-            Ok(Err(error)) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
-            Ok(Err(error)) => tracing::warn!(%error, "the console cannot verify a login"),
-            Err(_) => tracing::warn!(broker = address, "the console cannot verify a login: the broker timed out"),
-        }
-    }
-    Err(Error::unavailable(
-        "The console cannot reach a broker to verify the credentials. The node's log has the cause. If it is an \
-         unknown certificate, set vltava.console.ssl.truststore.location and vltava.console.ssl.truststore.type.",
-    ))
 }

@@ -5,6 +5,7 @@ mod attempts;
 pub(crate) mod chart;
 pub(crate) mod config;
 mod context;
+mod credentials;
 mod error;
 pub(crate) mod fmt;
 mod form;

@@ -13,7 +13,7 @@ use runtime::Clock;
 use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig, ClientConfig};
 
-use super::Error;
+use super::{Error, credentials};
 
 const MAX_SESSIONS: usize = 256;
 /// A further login of the same user ends that user's least recently used session.
@@ -94,9 +94,14 @@ impl Sessions {
         table.insert(id.clone(), session.clone());
         let (table, key, clock, idle_timeout) = (self.by_id.clone(), id.clone(), self.clock.clone(), self.idle_timeout);
         tokio::spawn(async move {
-            let idle = session.ended.run_until_cancelled(session.until_idle(&clock, idle_timeout));
-            // Every outcome ends the session.
-            let _ = tokio::time::timeout(user.lifetime, idle).await;
+            tokio::select! {
+                () = session.ended.cancelled() => {}
+                () = session.until_idle(&clock, idle_timeout) => {}
+                () = tokio::time::sleep(user.lifetime) => {}
+                reason = credentials::until_invalid(&session.client) => {
+                    tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), reason, "ended a console session");
+                }
+            }
             session.ended.cancel();
             table.lock().remove(&key);
         });

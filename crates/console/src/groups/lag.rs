@@ -40,7 +40,7 @@ impl Position {
     /// The offset of the oldest unread record, if there is one.
     fn oldest_unread(&self) -> Option<i64> {
         let (offset, end) = (self.committed?.max(self.start.unwrap_or(0)), self.end?);
-        (offset < end).then_some(offset)
+        (offset < end && self.lag != Some(0)).then_some(offset)
     }
 }
 
@@ -98,6 +98,7 @@ pub(super) async fn in_records(context: &Context, ids: &[String], assigned: &[To
     };
     let mut groups: Vec<Positions> = ids.iter().map(positions_of).collect();
     add_log_offsets(context, &mut groups).await;
+    super::markers::clear_lag(&context.admin(), &mut groups).await;
     groups
 }
 

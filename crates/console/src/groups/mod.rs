@@ -4,6 +4,7 @@ mod delete;
 mod detail;
 mod lag;
 mod list;
+mod markers;
 mod reset;
 mod selection;
 mod summaries;

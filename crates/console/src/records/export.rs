@@ -13,6 +13,7 @@ use super::reader::Event;
 use super::scan::{Direction, Matcher};
 use super::slots::{self, Job, Kind, Output};
 use super::source::{Extent, Source};
+use super::transactions::Transactions;
 use crate::frame::{Context, Error, Outcome, url};
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -62,12 +63,14 @@ async fn write(
         );
     }
     let mut matcher = Matcher::new(&source, query.filter, query.scope);
+    let mut transactions = Transactions::default();
     let mut chunk = format.first_line().to_owned();
     while let Some(event) = reader.next().await {
         let is_due = match event {
             Event::Record(record) => {
                 if matcher.accepts(&record).await {
-                    chunk += &format.line(&record, matcher.decoding.decode(&record, [true; 2]).await);
+                    let mark = transactions.mark(&source, &record).await;
+                    chunk += &format.line(&record, mark, matcher.decoding.decode(&record, [true; 2]).await);
                 }
                 chunk.len() >= CHUNK_BYTES
             }

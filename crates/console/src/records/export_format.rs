@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use vltava_client::{ConsumerRecord, TimestampType};
 
 use super::decode::Decoded;
+use super::transactions::Mark;
 use super::{row, time};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,19 +29,19 @@ impl Format {
     pub(super) fn first_line(self) -> &'static str {
         match self {
             Format::JsonLines => "",
-            Format::Csv => "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers\r\n",
+            Format::Csv => "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers,transaction\r\n",
         }
     }
 
-    pub(super) fn line(self, record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
+    pub(super) fn line(self, record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String {
         match self {
-            Format::JsonLines => json_line(record, parts),
-            Format::Csv => csv_line(record, parts),
+            Format::JsonLines => json_line(record, mark, parts),
+            Format::Csv => csv_line(record, mark, parts),
         }
     }
 }
 
-fn json_line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
+fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String {
     let timestamp_type = match record.timestamp_type {
         TimestampType::CreateTime => "CreateTime",
         TimestampType::LogAppendTime => "LogAppendTime",
@@ -69,6 +70,7 @@ fn json_line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
             }
         };
     }
+    line.extend(mark.map(|mark| format!(r#","transaction":"{mark}""#)));
     line + &format!(",\"headers\":{},\"leader_epoch\":{}}}\n", json_headers(record), json!(record.leader_epoch))
 }
 
@@ -84,7 +86,7 @@ fn json_bytes(bytes: Option<&[u8]>) -> Value {
     str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
 }
 
-fn csv_line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
+fn csv_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String {
     let mut line = format!("{},{},{}", record.partition.partition, record.offset, time::format(record.timestamp_ms));
     for (raw, part) in [&record.key, &record.value].into_iter().zip(parts) {
         let (text, encoding) = match part.or(raw.as_deref()).map(|bytes| (bytes, row::printable(bytes))) {
@@ -94,7 +96,7 @@ fn csv_line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
         };
         line += &format!(",{},{encoding}", csv_cell(&text));
     }
-    line + &format!(",{}\r\n", csv_cell(&json_headers(record).to_string()))
+    line + &format!(",{},{}\r\n", csv_cell(&json_headers(record).to_string()), mark.unwrap_or_default())
 }
 
 /// A quoted cell. Text that a spreadsheet would take for a formula gets an apostrophe in front.

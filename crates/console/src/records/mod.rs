@@ -6,7 +6,7 @@
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |
-//! | How is a record shown? | `decode.rs`, `row.rs` |
+//! | How is a record shown? | `decode.rs`, `row.rs`, `transactions.rs` |
 //! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs` |
 
 mod browse;
@@ -28,6 +28,7 @@ mod source;
 mod tail;
 mod time;
 mod topics;
+mod transactions;
 
 use crate::frame::{Route, url};
 

@@ -1,7 +1,7 @@
 //! Reads ranges of offsets from the partitions of a topic, one round of Fetch requests at a time.
 //!
 //! The reader knows where each range ends, so it never waits for records. It does not prefetch: its memory is one
-//! round of responses and one decompressed batch.
+//! round of responses and one decompressed batch. It hides Connect's secrets, so no page, filter or export gets them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,16 +11,18 @@ use std::time::Duration;
 use types::{ErrorCode, Offset, TopicPartition};
 use vltava_client::{Admin, AdminError, ConsumerError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
+use crate::connect::RecordMasker;
+
 /// The bytes that one round requests. Each broker may exceed this by one batch.
 const ROUND_BYTES: usize = 1 << 20;
 const MAX_PARTITIONS_PER_ROUND: usize = 128;
-const MAX_DECOMPRESSED_BYTES: u64 = 32 << 20;
-const MAX_HEADERS: i32 = 10_000;
+pub(super) const MAX_DECOMPRESSED_BYTES: u64 = 32 << 20;
+pub(super) const MAX_HEADERS: i32 = 10_000;
 /// The reader yields to other tasks after this many bytes of records, so that a slow filter can be cancelled.
 const YIELD_BYTES: usize = 64 << 10;
 /// A partition fails after this many consecutive responses that had nothing although it was fetched alone.
-const MAX_EMPTY_RESPONSES: u32 = 20;
-const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const MAX_EMPTY_RESPONSES: u32 = 20;
+pub(super) const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What the reader reports next.
 pub(super) enum Event {
@@ -73,6 +75,9 @@ pub(super) struct Reader {
     admin: Admin,
     topic: Arc<str>,
     isolation: IsolationLevel,
+    masker: RecordMasker,
+    /// Whether a secret was hidden in any record so far.
+    pub(super) has_masked: bool,
     queue: VecDeque<Pending>,
     responses: Vec<(Pending, Result<FetchedRecords, AdminError>)>,
     /// How many partitions share a round. It shrinks when their batches do not fit their shares.
@@ -82,11 +87,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(admin: Admin, topic: Arc<str>, isolation: IsolationLevel) -> Reader {
+    pub(super) fn new(admin: Admin, topic: Arc<str>, isolation: IsolationLevel, masker: RecordMasker) -> Reader {
         Reader {
             admin,
             topic,
             isolation,
+            masker,
+            has_masked: false,
             queue: VecDeque::new(),
             responses: Vec::new(),
             width: 16,
@@ -111,7 +118,12 @@ impl Reader {
             tokio::task::yield_now().await;
             return Some(Event::Progress);
         }
-        if let Some(event) = self.next_buffered() {
+        if let Some(mut event) = self.next_buffered() {
+            if let Event::Record(record) = &mut event
+                && RecordMasker::may_have_secrets(record)
+            {
+                self.has_masked |= Box::pin(self.masker.mask(record)).await;
+            }
             return Some(event);
         }
         self.queue.front()?;

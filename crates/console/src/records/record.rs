@@ -12,6 +12,7 @@ use super::reader::Event;
 use super::row::{Detail, Row, Shown};
 use super::slots::{self, Kind};
 use super::source::{self, Scope, Source};
+use super::transactions::Transactions;
 use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 
 const MAX_SHOWN_HEADERS: usize = 200;
@@ -36,11 +37,12 @@ struct ShownHeader {
 
 impl Page {
     async fn new(source: &Source, record: &ConsumerRecord, form: Form) -> Page {
+        let mark = Transactions::default().mark(source, record).await;
         let show = |bytes: Option<&[u8]>| Shown::new(bytes, &Decoded::default(), Detail::HEADER);
         let headers = record.headers.iter().take(MAX_SHOWN_HEADERS);
         Page {
             topic: source.topic.to_string(),
-            row: Row::with(record, source.decoding().decode(record, [true; 2]).await, Detail::PAGE),
+            row: Row::with(record, mark, source.decoding().decode(record, [true; 2]).await, Detail::PAGE),
             timestamp_type: match record.timestamp_type {
                 TimestampType::CreateTime => "CreateTime",
                 TimestampType::LogAppendTime => "LogAppendTime",
@@ -64,15 +66,15 @@ impl Page {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
-    let (source, record) = read(&context).await?;
+    let (source, record, _) = read(&context).await?;
     let page = Page::new(&source, &record, Form::default()).await;
     context.page(&page.title(), &page)
 }
 
-/// The key (`?part=key`) or the value, exactly as it is stored.
+/// The key (`?part=key`) or the value, as it is stored, except for Connect's secrets.
 pub(super) async fn download(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
-    let (source, record) = read(&context).await?;
+    let (source, record, _) = read(&context).await?;
     let (part, bytes) = if context.query("part") == "key" { ("key", &record.key) } else { ("value", &record.value) };
     // A copy, so that a slow download does not keep the whole batch.
     let bytes = bytes.as_ref().ok_or_else(|| Error::not_found(format!("The record's {part} is null.")))?.to_vec();
@@ -85,7 +87,10 @@ pub(super) async fn download(context: Context) -> Outcome {
 /// Sends the same key, value and headers again, with the current time.
 pub(super) async fn resend(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
-    let (source, record) = read(&context).await?;
+    let (source, record, is_masked) = read(&context).await?;
+    if is_masked {
+        return Err(Error::invalid("This record has hidden secrets, so it cannot be sent again. Edit the connector."));
+    }
     let mut form = context.form();
     let (topic, partition) = (form.required("topic"), form.number("partition"));
     let partition = partition.or((topic == *source.topic).then_some(record.partition.partition));
@@ -103,8 +108,8 @@ pub(super) async fn resend(context: Context) -> Outcome {
     context.rejected(&page.title(), &page)
 }
 
-/// The record that the request's path names.
-async fn read(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
+/// The record that the request's path names, and whether secrets in it are hidden.
+async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error> {
     let (Ok(partition), Ok(offset)) = (context.name("partition").parse::<i32>(), context.name("offset").parse::<i64>())
     else {
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
@@ -127,7 +132,7 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
     reader.add(partition, std::slice::from_ref(&(offset..offset + 1)));
     while let Some(event) = reader.next().await {
         match event {
-            Event::Record(record) => return Ok((source, record)),
+            Event::Record(record) => return Ok((source, record, reader.has_masked)),
             Event::Failed(_, error) => return Err(error.into()),
             Event::Skipped(sentence) => return Err(Error::invalid(sentence)),
             Event::Finished(_) | Event::Progress => {}

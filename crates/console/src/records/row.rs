@@ -10,6 +10,7 @@ use vltava_client::ConsumerRecord;
 
 use super::decode::Decoded;
 use super::time;
+use super::transactions::Mark;
 
 /// How much of a key or a value is shown.
 #[derive(Clone, Copy)]
@@ -43,14 +44,15 @@ pub(super) struct Row {
     pub(super) key: Shown,
     pub(super) value: Shown,
     pub(super) header_count: usize,
+    pub(super) transaction: Mark,
 }
 
 impl Row {
-    pub(super) fn new(record: &ConsumerRecord, parts: &[Decoded; 2]) -> Row {
-        Row::with(record, parts, Detail::CELL)
+    pub(super) fn new(record: &ConsumerRecord, transaction: Mark, parts: &[Decoded; 2]) -> Row {
+        Row::with(record, transaction, parts, Detail::CELL)
     }
 
-    pub(super) fn with(record: &ConsumerRecord, [key, value]: &[Decoded; 2], detail: Detail) -> Row {
+    pub(super) fn with(record: &ConsumerRecord, transaction: Mark, [key, value]: &[Decoded; 2], detail: Detail) -> Row {
         Row {
             partition: record.partition.partition,
             offset: record.offset,
@@ -58,6 +60,7 @@ impl Row {
             key: Shown::new(record.key.as_deref(), key, detail),
             value: Shown::new(record.value.as_deref(), value, detail),
             header_count: record.headers.len(),
+            transaction,
         }
     }
 
@@ -79,6 +82,8 @@ pub(super) struct Shown {
     /// `null`, `text`, `JSON`, `binary`, `Avro`, `Protobuf` or `JSON Schema`.
     pub(super) format: &'static str,
     pub(super) text: String,
+    /// What binary data means if one of Kafka's serializers for numbers has written it, such as `int64 42`.
+    pub(super) number: Option<String>,
     /// The size in the record, before decoding.
     pub(super) bytes: u64,
     pub(super) is_truncated: bool,
@@ -135,8 +140,35 @@ impl Shown {
     fn binary(bytes: &[u8], detail: Detail) -> Shown {
         let start = &bytes[..bytes.len().min(detail.max_binary_bytes)];
         let text = if detail.is_multiline { hex_dump(start) } else { hex(start) };
-        Shown { format: "binary", text, is_truncated: start.len() < bytes.len(), ..Shown::default() }
+        Shown {
+            format: "binary",
+            text,
+            number: number(bytes),
+            is_truncated: start.len() < bytes.len(),
+            ..Shown::default()
+        }
     }
+}
+
+/// The integer that Kafka's `ShortSerializer`, `IntegerSerializer` or `LongSerializer` writes as these bytes.
+pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
+    match *bytes {
+        [a, b] => Some(i16::from_be_bytes([a, b]).into()),
+        [a, b, c, d] => Some(i32::from_be_bytes([a, b, c, d]).into()),
+        _ => bytes.try_into().ok().map(i64::from_be_bytes),
+    }
+}
+
+/// The bytes as an integer, and also as a float if that has a usual magnitude.
+fn number(bytes: &[u8]) -> Option<String> {
+    let bits = bytes.len() * 8;
+    let integer = format!("int{bits} {}", integer(bytes)?);
+    let float = match (bytes.try_into().map(f32::from_be_bytes), bytes.try_into().map(f64::from_be_bytes)) {
+        (Ok(float), _) if (1e-6..1e9).contains(&float.abs()) => float.to_string(),
+        (_, Ok(float)) if (1e-9..1e15).contains(&float.abs()) => float.to_string(),
+        _ => return Some(integer),
+    };
+    Some(format!("{integer} or float{bits} {float}"))
 }
 
 /// The bytes as text, or why they are binary.

@@ -20,6 +20,7 @@ use super::filter::Filter;
 use super::reader::{self, Event, Reader};
 use super::row::Row;
 use super::source::{Failures, Scope, Source};
+use super::transactions::Transactions;
 
 /// Each window is this many times as long as the last, until it holds [`FULL_WINDOW_BYTES`].
 const WINDOW_GROWTH: i64 = 4;
@@ -234,7 +235,7 @@ impl Scan {
         for (partition, offset) in wanted.iter().filter(|position| !self.rows.contains_key(position)) {
             missing.entry(*partition).or_default().push(*offset..offset + 1);
         }
-        let mut reader = self.source.reader();
+        let (mut reader, mut transactions) = (self.source.reader(), Transactions::default());
         for (partition, mut ranges) in missing {
             if self.direction == Direction::Older {
                 ranges.reverse();
@@ -244,7 +245,8 @@ impl Scan {
         while let Some(event) = reader.next().await {
             match event {
                 Event::Record(record) => {
-                    let row = Row::new(&record, self.matcher.decoding.decode(&record, [true; 2]).await);
+                    let mark = transactions.mark(&self.source, &record).await;
+                    let row = Row::new(&record, mark, self.matcher.decoding.decode(&record, [true; 2]).await);
                     self.rows.insert((record.partition.partition, record.offset), row);
                 }
                 Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),

@@ -10,6 +10,7 @@ use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec, PartitionDesc
 
 use super::decode::{Decoding, Registry};
 use super::reader::Reader;
+use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
 /// The partitions that a message lists by number.
@@ -20,6 +21,7 @@ const MAX_LISTED_PARTITIONS: usize = 8;
 pub(super) struct Source {
     pub(super) admin: Admin,
     pub(super) registry: Option<Registry>,
+    pub(super) masker: RecordMasker,
     pub(super) topic: Arc<str>,
     pub(super) isolation: IsolationLevel,
 }
@@ -73,11 +75,17 @@ impl Source {
     /// The topic that the request's path names.
     pub(super) fn of(context: &Context, isolation: IsolationLevel) -> Result<Source, Error> {
         let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
-        Ok(Source { admin: context.admin(), registry, topic: context.name("topic").into(), isolation })
+        Ok(Source {
+            admin: context.admin(),
+            registry,
+            masker: RecordMasker::new(context),
+            topic: context.name("topic").into(),
+            isolation,
+        })
     }
 
     pub(super) fn reader(&self) -> Reader {
-        Reader::new(self.admin.clone(), self.topic.clone(), self.isolation)
+        Reader::new(self.admin.clone(), self.topic.clone(), self.isolation, self.masker.clone())
     }
 
     pub(super) fn decoding(&self) -> Decoding {

@@ -26,7 +26,7 @@ async fn worker(servers: &str, set: &[(&str, &str)]) -> Worker {
     Worker::start(config, Plugins::new(connectors::all())).await.unwrap()
 }
 
-async fn start(directory: &Path) -> (TestBroker, Worker, Browser) {
+pub async fn start(directory: &Path) -> (TestBroker, Worker, Browser) {
     let broker = TestBroker::in_memory_with(&QUICK).await;
     let servers = broker.address().to_string();
     let worker = worker(&servers, &[("vltava.allowed.directories", directory.to_str().unwrap())]).await;

@@ -6,6 +6,7 @@ mod cluster;
 mod connect;
 mod every_route;
 mod groups;
+mod record_contents;
 mod records;
 mod schemas;
 mod security;

@@ -1,5 +1,7 @@
 //! Logging in and out, and the path prefix.
 
+use std::time::Duration;
+
 use reqwest::Method;
 use security::{Operation, ResourceType};
 use testkit::{IdentityProvider, TestBroker, eventually};
@@ -70,6 +72,41 @@ async fn the_mechanism_of_a_password_is_found() {
     eventually("the topic exists", async || admin.list_topics().await.is_ok_and(|it| !it.is_empty())).await;
     let console = secured(&broker, &[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512,SCRAM-SHA-256")]).await;
     assert!(console.login("carol").await.html("/topics").await.contains("carol"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_and_password_change_end_sessions_and_their_live_tails() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let admin = Admin::new(AdminConfig::new(client_of(&broker, "admin"))).expect("valid settings");
+    create_topic(&admin, "orders", 1).await;
+    let console = secured(&broker, &[("sasl.enabled.mechanisms", "SCRAM-SHA-256")]).await;
+    let mechanism = ScramMechanism::Sha256;
+    let set = |password: &str| ScramChange::Set { mechanism, iterations: None, password: password.into() };
+    let alter = async |user: &str, change| {
+        assert!(admin.alter_scram_credentials([(user.to_owned(), change)]).await[user].is_ok());
+    };
+    let mut sessions = Vec::new();
+    for user in ["kept", "deleted", "changed"] {
+        alter(user, set(&format!("{user}-secret"))).await;
+        broker.allow(user, Operation::Read, ResourceType::Topic, "orders").await;
+        let mut own = client_of(&broker, user);
+        own.sasl_mechanism = "SCRAM-SHA-256".to_owned();
+        eventually("the user sees the topic", async || {
+            Admin::new(AdminConfig::new(own.clone())).unwrap().list_topics().await.is_ok_and(|it| !it.is_empty())
+        })
+        .await;
+        let browser = console.login(user).await;
+        let mut tail = browser.request(Method::GET, "/records/orders/tail").send().await.unwrap();
+        while !tail.chunk().await.unwrap().unwrap().starts_with(b"event: records") {}
+        sessions.push((browser, tail));
+    }
+    alter("deleted", ScramChange::Delete(mechanism)).await;
+    alter("changed", set("other")).await;
+    for (browser, tail) in sessions.split_off(1) {
+        tokio::time::timeout(Duration::from_mins(2), tail.text()).await.expect("the tail ends").unwrap();
+        assert_eq!(browser.get("/records/orders?as=json").await.status, 401);
+    }
+    sessions[0].0.html("/records/orders").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -93,3 +93,19 @@ fn unquote(value: &[u8]) -> Cow<'_, [u8]> {
         _ => Cow::Borrowed(value),
     }
 }
+
+/// JSON text with the escapes in its strings replaced by their characters. `None` if there are none, or for other text.
+pub(super) fn without_escapes(mut json: &[u8]) -> Option<Vec<u8>> {
+    json.trim_ascii_start().first().filter(|first| b"{[\"".contains(first))?;
+    memchr::memchr(b'\\', json)?;
+    let mut text = Vec::with_capacity(json.len());
+    while let Some(start) = memchr::memchr(b'"', json) {
+        let Some(length) = string_length(&json[start..]) else { break };
+        text.extend_from_slice(&json[..=start]);
+        text.extend_from_slice(&unquote(&json[start..start + length]));
+        text.push(b'"');
+        json = &json[start + length..];
+    }
+    text.extend_from_slice(json);
+    Some(text)
+}

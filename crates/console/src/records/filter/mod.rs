@@ -1,6 +1,6 @@
 //! Record filters. A filter is a tree of comparisons: it is data, and its cost is linear in the size of a record.
 //!
-//! `parse.rs` has the grammar. Matching works on the record's bytes, and allocates only for JSON strings with escapes.
+//! `parse.rs` has the grammar. Matching works on the record's bytes, and allocates only for JSON escapes and binary numbers.
 
 mod json;
 mod parse;
@@ -15,6 +15,7 @@ use regex::bytes::Regex;
 use vltava_client::ConsumerRecord;
 
 use self::json::Step;
+use super::row;
 
 /// The conditions that a record must all meet. The default filter accepts every record.
 #[derive(Clone, Debug, Default)]
@@ -139,8 +140,21 @@ impl Test {
         Test::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
-    /// `None` is null.
+    /// `None` is null. JSON also counts without its escapes, and a binary integer also as its digits.
     fn passes(&self, text: Option<&[u8]>) -> bool {
+        // `!=` must hold for both forms, and any other test for one.
+        let decisive = !matches!(self, Test::Compare(Operator::NotEqual, _));
+        if self.passes_as_is(text) == decisive {
+            return decisive;
+        }
+        let other = text.and_then(|text| match row::integer(text).filter(|_| row::printable(text).is_err()) {
+            Some(integer) => Some(integer.to_string().into_bytes()),
+            None => json::without_escapes(text),
+        });
+        other.map_or(!decisive, |other| self.passes_as_is(Some(&other)))
+    }
+
+    fn passes_as_is(&self, text: Option<&[u8]>) -> bool {
         match self {
             Test::Exists => true,
             Test::Contains(finder) => text.is_some_and(|text| finder.find(text).is_some()),

@@ -1,0 +1,52 @@
+//! Verifies a user's credentials with a broker: at the login, and again throughout the session.
+//!
+//! A broker does not close the connections of a deleted user, so only a new connection shows the change.
+
+use std::time::Duration;
+
+use vltava_client::raw::RawDialer;
+use vltava_client::{ClientConfig, ConnectFailure};
+
+use super::Error;
+
+/// The time that one broker gets before the next is tried.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(8);
+/// A session ends if no broker has accepted its credentials for this long.
+const MAX_UNVERIFIED: Duration = Duration::from_secs(28);
+
+/// Returns the reason when the credentials are no longer known to be valid.
+pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
+    loop {
+        let verdict = async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if let Ok(verdict) = is_accepted(client).await {
+                    return verdict;
+                }
+            }
+        };
+        match tokio::time::timeout(MAX_UNVERIFIED, verdict).await {
+            Ok(true) => {}
+            Ok(false) => return "the cluster rejects the credentials",
+            Err(_) => return "no broker could verify the credentials",
+        }
+    }
+}
+
+pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
+    let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
+    for server in &client.bootstrap_servers {
+        let address = server.split_once("://").map_or(server.as_str(), |(_, address)| address);
+        match tokio::time::timeout(BROKER_TIMEOUT, dialer.connect(address, BROKER_TIMEOUT)).await {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(error)) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
+            Ok(Err(error)) => tracing::warn!(%error, "the console cannot verify a login"),
+            Err(_) => tracing::warn!(broker = address, "the console cannot verify a login: the broker timed out"),
+        }
+    }
+    Err(Error::unavailable(
+        "The console cannot reach a broker to verify the credentials. The node's log has the cause. If it is an \
+         unknown certificate, set vltava.console.ssl.truststore.location and vltava.console.ssl.truststore.type.",
+    ))
+}
