@@ -1,6 +1,7 @@
 //! The loads on three nodes. Most use a new topic with one partition, three replicas and `min.insync.replicas=2`, and
 //! produces with `acks=all`.
 
+pub mod application;
 mod catch_up;
 pub mod failover;
 mod latency;
@@ -40,6 +41,8 @@ pub enum Load {
         /// The rate.
         records_per_second: u32,
     },
+    /// Runs a producer and two consumer groups of a third-party client.
+    Application(application::Application),
     /// Ends a node while producers write.
     Failover(Fault),
     /// Restarts every node while two producers write.
@@ -86,6 +89,7 @@ impl Load {
             Load::Latency { records_per_second } => {
                 leg.with_topic(&NODE_IDS, |leg| latency::run(leg, records_per_second))
             }
+            Load::Application(load) => application::run(leg, load),
             Load::Failover(fault) => failover::run(leg, fault),
             Load::RollingRestart => failover::rolling_restart(leg),
             Load::Saturation => saturation::run(leg),
@@ -131,9 +135,12 @@ impl Leg<'_> {
         })
     }
 
+    fn programs(&self) -> Result<&Producers, Failure> {
+        self.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))
+    }
+
     fn start_producer(&self, client: Client) -> Result<Producer, Failure> {
-        let producers = self.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
-        producers.start(client, &self.cluster.bootstrap_servers(), &self.topic, self.scratch.directory())
+        self.programs()?.start(client, &self.cluster.bootstrap_servers(), &self.topic, self.scratch.directory())
     }
 
     fn meter(&self) -> Result<Meter, Failure> {

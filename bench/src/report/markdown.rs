@@ -58,8 +58,8 @@ const THREE_NODES: &str = "
 ## Three nodes
 
 Three combined nodes have the default settings, Vltava's durability included, except for `log.segment.delete.delay.ms=1000`.
-Topics have `min.insync.replicas=2`. A killed process closes its sockets, and Vltava reacts to that. After a power loss, both
-brokers wait for `broker.session.timeout.ms`.
+Topics have `min.insync.replicas=2`. A killed process closes its sockets, and Vltava reacts to that. A frozen process and
+dropped packets close nothing.
 
 ";
 

@@ -31,8 +31,9 @@ impl Plan {
     pub fn new(options: &Options, rows: &[&'static Row]) -> Result<Plan, Failure> {
         let rows: Vec<_> =
             rows.iter().filter_map(|&row| Some((row, row.cluster_load()?, options.rounds_of(row)))).collect();
-        let needs_producers =
-            rows.iter().any(|(_, load, _)| matches!(load, Load::Failover(_) | Load::RollingRestart | Load::Saturation));
+        let needs_producers = rows.iter().any(|(_, load, _)| {
+            matches!(load, Load::Failover(_) | Load::RollingRestart | Load::Saturation | Load::Application(_))
+        });
         let prepare = || Producers::prepare(options.kafka()?, options.python.as_deref());
         Ok(Plan {
             producers: needs_producers.then(prepare).transpose()?,

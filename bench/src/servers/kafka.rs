@@ -97,6 +97,13 @@ impl Kafka {
         command
     }
 
+    /// The same for a client under load, which needs the optimizing compiler.
+    pub fn application_command(&self) -> Command {
+        let mut command = self.client_command();
+        command.args(["-Xmx1g", "-XX:TieredStopAtLevel=4"]);
+        command
+    }
+
     fn class_path(&self, command: &mut Command, place: &Place) {
         command.arg(format!("-Dlog4j2.configurationFile={}", log4j_file(place).display()));
         command.arg("-cp").arg(self.libs.join("*"));

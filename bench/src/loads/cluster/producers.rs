@@ -82,15 +82,33 @@ impl Producers {
 
     /// Starts a producer. Its standard error goes to a file in `directory`.
     pub fn start(&self, client: Client, servers: &str, topic: &str, directory: &Path) -> Result<Producer, Failure> {
-        let source = |name| Path::new(BENCH).join("producers").join(name);
         let (mut command, program) = match client {
             Client::Librdkafka | Client::TunedLibrdkafka => (Command::new(&self.python), source("producer.py")),
             Client::Java | Client::TunedJava => (self.kafka.client_command(), source("Producer.java")),
             Client::Vltava => (Command::new(std::env::current_exe()?), PathBuf::from("producer")),
         };
-        let errors = directory.join(format!("{}.log", client.name()));
         command.arg(program);
         command.args([servers, topic, client.name(), &RECORDS_PER_SECOND.to_string()]).args(client.settings());
+        Self::spawn(client, command, directory)
+    }
+
+    /// Starts the program of `application.rs`: Java's, or else librdkafka's.
+    pub fn start_application(
+        &self,
+        client: Client,
+        arguments: &[String],
+        directory: &Path,
+    ) -> Result<Producer, Failure> {
+        let (mut command, program) = match client {
+            Client::Java => (self.kafka.application_command(), "Application.java"),
+            _ => (Command::new(&self.python), "application.py"),
+        };
+        command.arg(source(program)).args(arguments);
+        Self::spawn(client, command, directory)
+    }
+
+    fn spawn(client: Client, mut command: Command, directory: &Path) -> Result<Producer, Failure> {
+        let errors = directory.join(format!("{}.log", client.name()));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&errors).within(errors.display())?);
         let mut child = command.spawn().within(command.get_program().display())?;
         let (sender, lines) = mpsc::channel();
@@ -101,6 +119,10 @@ impl Producers {
         }
         Ok(Producer { client, child, lines, errors })
     }
+}
+
+fn source(name: &str) -> PathBuf {
+    Path::new(BENCH).join("producers").join(name)
 }
 
 fn install_python() -> Result<PathBuf, Failure> {
@@ -148,7 +170,11 @@ impl Producer {
 
     /// Starts the measurement.
     pub fn measure(&mut self) -> Result<(), Failure> {
-        self.child.stdin.iter_mut().try_for_each(|input| input.write_all(b"measure\n")).within(self.client.name())
+        self.write_line("measure")
+    }
+
+    pub(super) fn write_line(&mut self, line: &str) -> Result<(), Failure> {
+        self.child.stdin.iter_mut().try_for_each(|input| writeln!(input, "{line}")).within(self.client.name())
     }
 
     /// Makes it flush and exit.
@@ -157,7 +183,7 @@ impl Producer {
         parse_summary(&self.next_line()?).map_err(|problem| self.failure(&problem))
     }
 
-    fn next_line(&self) -> Result<String, Failure> {
+    pub(super) fn next_line(&self) -> Result<String, Failure> {
         self.lines.recv_timeout(TIMEOUT).map_err(|_| self.failure("exited or timed out"))
     }
 

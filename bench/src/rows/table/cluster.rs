@@ -3,8 +3,11 @@
 use super::super::Must::{AtMost, Nothing, Times};
 use super::super::{Figure, Load, Must, Row};
 use super::{LARGE_BATCH, USUAL_BATCH, higher, lower};
-use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
+use super::{
+    broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second, records_per_second,
+};
 use crate::loads::cluster;
+use crate::loads::cluster::application::Application;
 use crate::loads::cluster::failover::{Fault, Victim};
 use crate::loads::cluster::producers::Client;
 use crate::loads::produce::Shape;
@@ -23,6 +26,78 @@ pub const ROWS: &[Row] = &[
             lower("idle CPU of a node", "ms/s", AtMost(5.0), |leg| leg.idle_cpu_seconds * 1e3),
         ],
         cluster::Load::Idle,
+    ),
+    row(
+        "cluster-lz4",
+        "librdkafka: 6 partitions, lz4, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        at_rate(Client::Librdkafka, 6, ("lz4", 50), 15_000),
+    ),
+    row(
+        "cluster-zstd",
+        "librdkafka: 6 partitions, zstd, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        at_rate(Client::Librdkafka, 6, ("zstd", 50), 15_000),
+    ),
+    row(
+        "cluster-keyed-100",
+        "librdkafka: 100 partitions, linger.ms=5, 5,000 records a second",
+        KEYED_COST,
+        at_rate(Client::Librdkafka, 100, UNCOMPRESSED, 5_000),
+    ),
+    row(
+        "cluster-keyed-1000",
+        "librdkafka: 1,000 partitions, linger.ms=5, 2,000 records a second",
+        KEYED_COST,
+        at_rate(Client::Librdkafka, 1_000, UNCOMPRESSED, 2_000),
+    ),
+    row(
+        "cluster-sustained-100",
+        "librdkafka: 100 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        sustained(Client::Librdkafka, 100),
+    ),
+    row(
+        "cluster-sustained-1000",
+        "librdkafka: 1,000 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        sustained(Client::Librdkafka, 1_000),
+    ),
+    row(
+        "cluster-lz4-java",
+        "The Java client: 6 partitions, lz4, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        at_rate(Client::Java, 6, ("lz4", 50), 15_000),
+    ),
+    row(
+        "cluster-zstd-java",
+        "The Java client: 6 partitions, zstd, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        at_rate(Client::Java, 6, ("zstd", 50), 15_000),
+    ),
+    row(
+        "cluster-keyed-100-java",
+        "The Java client: 100 partitions, linger.ms=5, 5,000 records a second",
+        KEYED_COST,
+        at_rate(Client::Java, 100, UNCOMPRESSED, 5_000),
+    ),
+    row(
+        "cluster-keyed-1000-java",
+        "The Java client: 1,000 partitions, linger.ms=5, 2,000 records a second",
+        KEYED_COST,
+        at_rate(Client::Java, 1_000, UNCOMPRESSED, 2_000),
+    ),
+    row(
+        "cluster-sustained-100-java",
+        "The Java client: 100 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        sustained(Client::Java, 100),
+    ),
+    row(
+        "cluster-sustained-1000-java",
+        "The Java client: 1,000 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        sustained(Client::Java, 1_000),
     ),
     row(
         "cluster-1mb",
@@ -129,6 +204,12 @@ pub const ROWS: &[Row] = &[
     )),
 ];
 
+const UNCOMPRESSED: (&str, u32) = ("none", 5);
+const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
+const COMPRESSED_COST: &[Figure] =
+    &[lower("CPU of all nodes", "µs/record", Times(5.0), broker_cpu_per_record), END_TO_END];
+const KEYED_COST: &[Figure] = &[END_TO_END, lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record)];
+const SUSTAINED: &[Figure] = &[higher("sustained rate", "records/s", Times(4.0), records_per_second)];
 const ROLLING_RESTART: &[Figure] =
     &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]];
 const MANY_PARTITIONS: &[Figure] = &[
@@ -157,6 +238,14 @@ const fn once(row: Row) -> Row {
 
 const fn produce(batch_bytes: usize) -> cluster::Load {
     cluster::Load::Produce(Shape { value_bytes: 1024, batch_bytes, partitions: 1, depth: 5 })
+}
+
+const fn at_rate(client: Client, partitions: i32, batching: (&'static str, u32), rate: u32) -> cluster::Load {
+    cluster::Load::Application(Application { client, partitions, batching, rate, searches: false })
+}
+
+const fn sustained(client: Client, partitions: i32) -> cluster::Load {
+    cluster::Load::Application(Application { client, partitions, batching: UNCOMPRESSED, rate: 2_000, searches: true })
 }
 
 const fn fault(victim: Victim, ending: Ending) -> cluster::Load {
