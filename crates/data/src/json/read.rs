@@ -244,7 +244,15 @@ impl Reader<'_> {
     /// Takes the first branch that accepts the value. A number prefers a branch that does not round it.
     fn union(&mut self, schema: &Schema) -> Result<Value> {
         let (start, mut values) = (self.scanner.clone(), vec![Value::Null; schema.fields().len()]);
-        let (is_nested, mut indexes) = (matches!(self.scanner.peek(), Some(b'[' | b'{')), 0..values.len());
+        let is_nested = matches!(self.scanner.peek(), Some(b'[' | b'{'));
+        // A double is printed with at most 17 digits, and an integer has no negative zero.
+        let preferred = match start.clone().number() {
+            Ok((digits, true)) if digits.len() > f64::DIGITS as usize => Some(Type::Int64),
+            Ok(("-0.0", _)) => Some(Type::Float64),
+            _ => None,
+        };
+        let preferred = schema.fields().iter().position(|field| Some(&field.schema.kind) == preferred.as_ref());
+        let mut indexes = preferred.into_iter().chain(0..values.len());
         let mut read = |index: usize| {
             self.scanner = start.clone();
             self.typed(&schema.fields()[index].schema).map(|value| (index, value))
