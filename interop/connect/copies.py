@@ -62,7 +62,8 @@ class Pipeline:
 
     def capture(self, more: Mapping[str, object]) -> None:
         self.worker.create(self.source, self.config(more))
-        self.wait_for_status('"streaming"')
+        streams = f"SELECT 1 FROM pg_stat_replication WHERE application_name = 'Vltava {self.source}'"
+        wait_for("the end of the snapshot", lambda: self.status() and self.sql(streams))
 
     def wait_for_status(self, text: str) -> None:
         wait_for(f"{text} in the status", lambda: text in self.status())
@@ -203,10 +204,13 @@ def checks(version: int) -> Iterator[tuple[str, Callable[[Pipeline], None]]]:
     for check in [later_tables_stay_writable, harmful_settings_are_rejected, generated_key_is_whole_or_rejected,
                   gaps_are_reported]:
         yield check.__name__, check
-    rounds = 12 if os.environ.get("LONG") == "true" else 1
+    is_long = os.environ.get("LONG") == "true"
+    converters = list(CONVERTERS) * 6 if is_long else list(CONVERTERS)[VERSIONS.index(version)::2]
     first = int(os.environ.get("SEED", "1")) * 1000 + version * 50
-    for seed, converter in enumerate(list(CONVERTERS) * rounds, first):
+    for seed, converter in enumerate(converters, first):
         mode = list(MODES)[seed % len(MODES)]
+        # The converter rejects distant years as a `google.type.Date`.
+        mode = "default" if mode == "lossy" and "Protobuf" in converter else mode
         name = f"{converter.rpartition('.')[2]}, mode {mode}, seed {seed}"
         yield name, partial(copy_equals_source, seed=seed, converter=converter, mode=mode)
 

@@ -273,7 +273,9 @@ impl Logical {
         let number = |key: &str| u32::try_from(properties.get(key)?.as_i64()?).ok();
         Some(match (properties.get("logicalType")?.as_str()?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
-                let (precision, scale) = (number("precision")?, number("scale").unwrap_or(0));
+                // A negative scale makes the logical type invalid. It does not mean 0.
+                let scale = properties.get("scale").and_then(|scale| scale.as_i64()).unwrap_or(0);
+                let (precision, scale) = (number("precision")?, u32::try_from(scale).ok()?);
                 (precision > 0 && scale <= precision).then_some(Self::Decimal { precision, scale })?
             }
             ("uuid", Kind::String | Kind::Fixed(Fixed { size: 16, .. })) => Self::Uuid,
