@@ -31,7 +31,7 @@ type Members<'a> = Vec<(&'a str, String)>;
 
 pub(super) fn text(schema: Option<&Schema>, options: Options) -> Result<String> {
     let Some(schema) = schema else { return Ok(anything()) };
-    Mapper { options, defined: Vec::new(), unnamed: 0 }.of(schema)
+    Mapper { options, defined: Vec::new(), unnamed: 0, twins: 0 }.of(schema)
 }
 
 fn anything() -> String {
@@ -51,13 +51,16 @@ struct Mapper {
     /// The named types that the text has defined, each with its full name.
     defined: Vec<(String, Schema)>,
     unnamed: usize,
+    /// The earlier branches of a union that equal the next type, such as fixed decimals. Each needs its own name.
+    twins: usize,
 }
 
 impl Mapper {
     fn of(&mut self, schema: &Schema) -> Result<String> {
         if schema.name.as_deref() == Some(UNION) {
             let mut branches = Vec::from_iter(schema.optional.then(|| quoted("null")));
-            for field in schema.fields() {
+            for (index, field) in schema.fields().iter().enumerate() {
+                self.twins = schema.fields()[..index].iter().filter(|it| it.schema == field.schema).count();
                 branches.push(self.required(&field.schema)?);
             }
             return Ok(format!("[{}]", branches.join(",")));
@@ -157,7 +160,8 @@ impl Mapper {
     fn define(&mut self, schema: &Schema, name: Option<String>) -> (String, bool) {
         let content = |schema: &Schema| (!matches!(schema.kind, Type::Struct(_))).then(|| object(&parameters(schema)));
         let is_same = |it: &Schema| it.name == schema.name && it.kind == schema.kind && content(it) == content(schema);
-        if let Some((name, _)) = self.defined.iter().find(|(_, defined)| is_same(defined)) {
+        let twins = std::mem::take(&mut self.twins);
+        if let Some((name, _)) = self.defined.iter().filter(|(_, defined)| is_same(defined)).nth(twins) {
             return (name.clone(), false);
         }
         self.unnamed += usize::from(name.is_none());

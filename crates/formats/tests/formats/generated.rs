@@ -89,12 +89,20 @@ fn run(count: usize) {
 }
 
 #[test]
+fn equal_fixed_decimals_stay_two_branches() {
+    let [a, b] = ["A", "B"]
+        .map(|name| json!({"type": "fixed", "name": name, "size": 1, "logicalType": "decimal", "precision": 2}));
+    let (union, payload) = (codec(SchemaType::Avro, &json!([a, b]).to_string()), Bytes::from_static(&[2, 7]));
+    assert_eq!(convert(SchemaType::Avro, &union, &payload).unwrap()["copy"], STANDARD.encode(&payload));
+}
+
+#[test]
 fn generated_values_round_trip() {
     run(60);
 }
 
 #[test]
-#[ignore = "takes a minute or two"]
+#[ignore = "takes three minutes"]
 fn many_generated_values_round_trip() {
     run(2000);
 }
