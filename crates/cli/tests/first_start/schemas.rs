@@ -150,7 +150,7 @@ fn a_copy_through_json_lines_is_exact_or_rejected() {
     assert!(shop.run(1, copy, &shop.ok("consume corrupt --json")).1.contains("was not decoded"));
     assert!(shop.run(0, copy, r#"{"value":"a","value_schema_id":7}"#).1.contains("schema id 7"));
 
-    shop.write("e.proto", "syntax = 'proto3'; message Paid { int32 p = 1; } message Refunded { int32 n = 1; }");
+    shop.write("e.proto", "syntax = 'proto3'; // CR\rmessage Paid { int32 p = 1; } message Refunded { int32 n = 1; }");
     shop.run(0, "produce e --schema e.proto --message Refunded", "{\"n\":1}\n");
     let (copy, refund) = ("produce events --json-lines --subject e-value", shop.ok("consume e --json"));
     assert!(shop.run(1, copy, &refund).1.contains("is a Refunded, not a Paid"));
