@@ -107,6 +107,8 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let login = config.text("http.authorization.type");
     let check = |key: Key| {
         let condition = match key.name.as_str() {
+            // Confluent's connector also skips records during an outage.
+            "behavior.on.error" => "the server rejects a record with a 4xx status; an outage still fails the task",
             "http.headers.authorization" if login != "static" => "`http.authorization.type` is `static`",
             "connection.user" | "connection.password" if login != "basic" => "`http.authorization.type` is `basic`",
             name if name.starts_with("oauth2.") && login != "oauth2" => "`http.authorization.type` is `oauth2`",
