@@ -21,18 +21,21 @@ HERE = Path(__file__).resolve().parent
 Case = dict[str, Any]
 
 PATTERN_PARTS = r"""a a b c 1 - _ , é / . . ^ $ | * + ? *? {2} {1,} {0,2} {0} {,2} { } ] \d \D \w \W \s \S \b \B \1 \2
-\8 \0 \12 \141 \< \> \- \. \\ \/ \a \e \h \k \k<n> \cJ \c1 \x61 \x6 \u0061 \u00 \n \r \v && ~~ # [ [^ [] [^]""".split()
-BRACKETS = ["(%s)", "(%s)", "(?:%s)", "(?=%s)", "(?!%s)", "(?<n>%s)", "(?<!a)%s", "(?<=b+)%s", "[%s]", "[^%s]", "[%s-z]"]
+\8 \0 \12 \141 \< \> \- \. \\ \/ \a \e \h \k \k<n> \cJ \c1 \x61 \x6 \u0061 \u00 \n \r \v && ~~ # [ [^ [] [^]"""
+BRACKETS = ["(%s)", "(%s)", "(?:%s)", "(?=%s)", "(?!%s)", "(?<n>%s)", "(?<!a)%s", "(?<=b+)%s",
+            "[%s]", "[^%s]", "[%s-z]"]
 TEXTS = ["", "a", "aa", "ab", "ba", "abab", "b1", "a b", "a-c", "é", "aé", "\n", "a\rb", "\u0661", "\ufeff", "\x85",
          "<a>", "{,2}", "[]", "\\c1", "\0", "\x08", "a@b.cz", "k<n>", "&~#", "8_"]
 NODE = """const [patterns, texts] = JSON.parse(require('fs').readFileSync(0, 'utf8'));
-const judge = pattern => { try { return texts.map(it => +new RegExp(pattern).test(it)).join('') } catch { return null } };
+const judge = pattern => {
+    try { return texts.map(it => +new RegExp(pattern).test(it)).join('') } catch { return null }
+};
 console.log(JSON.stringify(patterns.map(judge)))"""
 
 FEATURES = {"field_presence": ["EXPLICIT", "IMPLICIT", "LEGACY_REQUIRED"], "enum_type": ["OPEN", "CLOSED"],
             "repeated_field_encoding": ["PACKED", "EXPANDED"], "message_encoding": ["DELIMITED", "LENGTH_PREFIXED"],
             "utf8_validation": ["NONE", "VERIFY"]}
-NAMES = "id ID _id i_d Id_ user_name username userName message option default group reserved to max inf".split()
+NAMES = "id ID _id i_d Id_ user_name username userName message option default group reserved to max inf"
 VALUES: dict[str, list[Any]] = {"int32": [0, -1], "bool": [False, True], "string": ["", "a"], "E": ["A", "B"],
                                 "double": [0.0, 1.5], "map": [{}, {"n": 0}, {"n": 1}]}
 
@@ -47,13 +50,14 @@ def run(command: list[str], text: str) -> str:
 
 def pattern(rng: random.Random, depth: int) -> str:
     return "".join(rng.choice(BRACKETS) % pattern(rng, depth - 1) if depth and rng.random() < 0.3
-                   else rng.choice(PATTERN_PARTS) for _ in range(rng.randint(1, 3)))
+                   else rng.choice(PATTERN_PARTS.split()) for _ in range(rng.randint(1, 3)))
 
 
 def pattern_cases(rng: random.Random, count: int) -> Iterator[Case]:
     patterns = written("patterns") + [pattern(rng, 2) for _ in range(count)]
     yield {"texts": TEXTS}
-    for source, matches in zip(patterns, json.loads(run(["node", "-e", NODE], json.dumps([patterns, TEXTS]))), strict=True):
+    verdicts = json.loads(run(["node", "-e", NODE], json.dumps([patterns, TEXTS])))
+    for source, matches in zip(patterns, verdicts, strict=True):
         if matches:
             yield {"pattern": source, "matches": matches}
 
@@ -88,7 +92,7 @@ def protobuf_file(rng: random.Random) -> tuple[str, Case]:
         return form % f"features.{name} = {rng.choice(FEATURES[name])}" if "2023" in head and rng.random() < 0.5 else ""
 
     body, value = "", dict[str, Any]()
-    for number, name in enumerate(rng.sample(NAMES, 4), 1):
+    for number, name in enumerate(rng.sample(NAMES.split(), 4), 1):
         kind, shape = rng.choice(list(VALUES)), rng.choice(["plain", "plain", "repeated", "oneof", "map"])
         item = rng.choice(VALUES[kind])
         value[name] = {"repeated": [item, item], "map": {"k": item}}.get(shape, item)
@@ -100,7 +104,8 @@ def protobuf_file(rng: random.Random) -> tuple[str, Case]:
                  "oneof": f" oneof o{number} {{ {kind} {rest} }}", "map": f" map<string, {kind}> {rest}"}[shape]
     options = "".join(feature(" option %s;", name) for name in FEATURES)
     label = "optional " if "proto2" in head else ""
-    return f"{head}{options} message M {{{body} }} message map {{ {label}int32 n = 1; }} enum E {{ A = 0; B = 1; }}", value
+    types = f"message map {{ {label}int32 n = 1; }} enum E {{ A = 0; B = 1; }}"
+    return f"{head}{options} message M {{{body} }} {types}", value
 
 
 def protobuf_cases(rng: random.Random, count: int, folder: Path) -> Iterator[Case]:
