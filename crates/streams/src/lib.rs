@@ -60,11 +60,11 @@ mod task;
 pub mod testing;
 mod topology;
 
+pub use self::data::{Data, Nullable, Windowed};
 pub use self::runtime::{
     GroupProtocol, Guarantee, KeyLocation, LostState, Metrics, State, Streams, StreamsConfig, StreamsError,
     TaskMetrics, TaskState,
 };
-pub use data::{Data, Nullable, Windowed};
 pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, StoreError, TaskError, TopologyError};
 /// Schemas and the Schema Registry's client, for [`codec::Registered`].
 #[cfg(feature = "registry")]

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Codec, CodecError, Fetch, Field, round_trip};
+use super::{Codec, CodecError, Fetch, Field, long_numbers, round_trip};
 
 /// A `String` as UTF-8.
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,7 +107,8 @@ impl Codec<bool> for Bool {
 /// text `null`; `Opt(Json)` writes it as a tombstone.
 ///
 /// It rejects what JSON would change or could not read back, such as NaN, infinities and `Some(None)`. It writes
-/// `HashMap` and `HashSet` in sorted order, so they can be part of a key.
+/// `HashMap` and `HashSet` in sorted order, so they can be part of a key. It rejects input with a number that has too
+/// many digits for a `serde_json::Value`. A field of type `f64` gets the nearest float.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 
@@ -126,8 +127,12 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         )
     }
 
-    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<T, CodecError> {
-        serde_json::from_slice(bytes).map_err(CodecError::invalid)
+    fn decode(&self, field: &Field, bytes: &[u8]) -> Result<T, CodecError> {
+        let value: T = serde_json::from_slice(bytes).map_err(CodecError::invalid)?;
+        if field.store.is_none() {
+            long_numbers::check(bytes, &value)?;
+        }
+        Ok(value)
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod basic;
 mod bound;
+mod long_numbers;
 #[cfg(feature = "registry")]
 mod registered;
 mod round_trip;

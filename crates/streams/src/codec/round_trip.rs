@@ -4,7 +4,8 @@
 //! values have equal bytes. It also computes a checksum, and notes the constructs that a format may lose. A value with
 //! such a construct is decoded again, and the checksums are compared.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use serde::ser::{self, Serialize, Serializer};
@@ -42,11 +43,21 @@ pub(super) fn encode<T: Serialize>(
     Err(CodecError::invalid(format!("the value{risk} {outcome}; change the value, its type or the codec")))
 }
 
+/// Returns the bits of the floats that `value` holds in a `serde_json::Value` or a `serde_json::Number`.
+pub(super) fn untyped_floats<T: Serialize>(value: &T) -> BTreeSet<u64> {
+    let summary = Summary { untyped_floats: Some(RefCell::default()), ..Summary::default() };
+    // The type of an input need not be writable.
+    let _ = serde_json::to_writer(std::io::sink(), &summary.root().observe(value));
+    summary.untyped_floats.unwrap_or_default().into_inner()
+}
+
 #[derive(Default)]
 struct Summary {
     /// Covers the types, the numbers and the lengths of strings, in any order.
     checksum: Cell<u64>,
     risk: Cell<Option<&'static str>>,
+    /// `None` unless [`untyped_floats`] collects them.
+    untyped_floats: Option<RefCell<BTreeSet<u64>>>,
 }
 
 impl Summary {
@@ -59,6 +70,7 @@ impl Summary {
 enum Parent {
     Some,
     MapKey,
+    JsonValue,
     Other,
 }
 
@@ -103,6 +115,9 @@ impl<'a> Position<'a> {
     #[inline]
     fn float(self, kind: u8, number: f64) {
         self.flag(!number.is_finite(), "NaN or an infinity");
+        if let (Parent::JsonValue, Some(floats)) = (self.parent, &self.summary.untyped_floats) {
+            floats.borrow_mut().insert(number.to_bits());
+        }
         self.add(kind, if number.is_nan() { u64::MAX } else { number.to_bits() });
     }
 
@@ -129,15 +144,36 @@ pub(super) struct Observed<'a, T> {
 
 impl<T: Serialize> Serialize for Observed<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.inner.serialize(self.at.observe(serializer))
+        let mut at = self.at;
+        if at.summary.untyped_floats.is_some() && is_json_value(std::any::type_name::<T>()) {
+            at.parent = Parent::JsonValue;
+        }
+        self.inner.serialize(at.observe(serializer))
     }
+}
+
+/// Also matches a pointer to such a value.
+fn is_json_value(type_name: &str) -> bool {
+    let names = [std::any::type_name::<serde_json::Value>(), std::any::type_name::<serde_json::Number>()];
+    names.into_iter().any(|name| type_name.trim_end_matches('>').ends_with(name))
 }
 
 /// serde does not say whether a collection is ordered, so the type's name decides. All other collections keep their
 /// order, because it can have a meaning and because stored keys have it.
 fn is_hashed<I>() -> bool {
     let name = std::any::type_name::<I>();
-    name.starts_with("&std::collections::hash::") || name.starts_with("&hashbrown::")
+    (name.starts_with("&std::collections::hash::") || name.starts_with("&hashbrown::")) && !has_fixed_hasher(name)
+}
+
+/// A hasher without a random seed repeats its order in each run, so stored keys have that order.
+fn has_fixed_hasher(type_name: &str) -> bool {
+    let mut depth = 0;
+    let last_comma = type_name.bytes().rposition(|byte| {
+        depth += i32::from(byte == b'>') - i32::from(byte == b'<');
+        depth == 1 && byte == b','
+    });
+    let last_argument = last_comma.and_then(|at| type_name[at..].split(['<', '>']).next()).unwrap_or_default();
+    ["::BuildHasherDefault", "::FxBuildHasher", "::FixedState"].into_iter().any(|name| last_argument.ends_with(name))
 }
 
 /// Sorts entries by the JSON text of their keys.

@@ -7,7 +7,8 @@
 //! A change of a right row responds to all of its subscribers. A response repeats the hash of the left row that
 //! subscribed. Another hash than the current row's does not prove that the response is outdated, because a codec may
 //! give equal rows different bytes. So the left side drops it only if it knows that a newer response will come.
-//! Otherwise it subscribes again with the hash of the foreign key, which does not depend on the row's encoding.
+//! Otherwise it subscribes again. If the row's bytes vary, it uses the hash of the foreign key. If not, it keeps the
+//! row's hash, because the task may move to an earlier version or to Java, which accept no other.
 
 use std::sync::Arc;
 
@@ -72,14 +73,22 @@ impl<F: Fn(&mut Context, &RecordRef<'_>) -> Flow + Send + Sync> Source for RawSo
     }
 }
 
+/// The subscriptions that have no response yet.
+#[derive(Default)]
+struct Pending {
+    /// By the hash of the primary key: the hash in the last subscription, and whether that is a repetition.
+    rows: foldhash::HashMap<Hash, (Hash, bool)>,
+    /// Whether a repetition was forgotten. Only the hash of the foreign key is then certain to end the repetitions.
+    has_overflowed: bool,
+}
+
 /// The part that runs in the tasks of the left table.
 struct LeftSide<K, V, K2, R, O> {
     view: Arc<dyn View<K, V>>,
     left: Codecs<K, V>,
     right: Codecs<K2, R>,
     subscriptions: TopicId,
-    /// The hash in the last subscription of each row that has no response yet, by the hash of the primary key.
-    pending: Slot<foldhash::HashMap<Hash, Hash>>,
+    pending: Slot<Pending>,
     is_left_join: bool,
     foreign_key: ForeignKey<K, V, K2>,
     join: Joiner<V, R, O>,
@@ -94,7 +103,7 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         let (new, old) = (self.foreign_key_of(key, change.new)?, self.foreign_key_of(key, change.old)?);
         let primary_key = self.left.key.to_vec(Some(key))?.unwrap_or_default();
         let hash = self.row_hash(change.new)?;
-        self.set_pending(cx, &primary_key, hash);
+        self.set_pending(cx, &primary_key, hash.map(|hash| (hash, false)));
         let mut send = |foreign_key: &Option<Vec<u8>>, instruction| {
             self.send(cx, &primary_key, foreign_key.as_deref(), instruction, hash)
         };
@@ -120,14 +129,23 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         Ok(self.left.value.to_vec(row)?.as_deref().map(hash))
     }
 
-    fn set_pending(&self, cx: &mut Context, primary_key: &[u8], sent: Option<Hash>) {
+    /// Returns the hash of a row if its decoded copies have the same bytes.
+    fn stable_hash(&self, row: Option<&V>) -> Option<Hash> {
+        let codec = &self.left.value;
+        let bytes = codec.to_vec(row).ok()??;
+        let copy = || codec.to_vec(Some(&codec.decode(&bytes).ok()?)).ok().flatten();
+        (copy()? == bytes && copy()? == bytes).then(|| hash(&bytes))
+    }
+
+    fn set_pending(&self, cx: &mut Context, primary_key: &[u8], sent: Option<(Hash, bool)>) {
         let pending = cx.state(self.pending);
-        if pending.len() >= MAX_PENDING {
-            pending.clear();
+        if pending.rows.len() >= MAX_PENDING {
+            pending.has_overflowed |= pending.rows.values().any(|(_, is_repeated)| *is_repeated);
+            pending.rows.clear();
         }
         match sent {
-            Some(sent) => pending.insert(hash(primary_key), sent),
-            None => pending.remove(&hash(primary_key)),
+            Some(sent) => pending.rows.insert(hash(primary_key), sent),
+            None => pending.rows.remove(&hash(primary_key)),
         };
     }
 
@@ -151,7 +169,7 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         let key = self.left.key.decode(primary_key)?;
         let row = self.view.get(cx, &key, i64::MAX)?;
         let left = row.as_ref().map(|row| &*row.value);
-        let pending = cx.state(self.pending).get(&hash(primary_key)).copied();
+        let (pending, is_repeated) = cx.state(self.pending).rows.get(&hash(primary_key)).copied().unzip();
         if left.is_some() && pending.is_some() && pending == response.hash {
             self.set_pending(cx, primary_key, None);
         } else if self.row_hash(left)? != response.hash {
@@ -163,11 +181,13 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
                 return Ok(());
             } else if foreign_key.is_none() {
                 response.value = None;
-            } else if pending == key_hash {
+            } else if is_repeated == Some(true) {
                 return Ok(());
             } else if response.hash != key_hash {
-                self.set_pending(cx, primary_key, key_hash);
-                return self.send(cx, primary_key, foreign_key.as_deref(), AlwaysRespond, key_hash);
+                let sent =
+                    if cx.state(self.pending).has_overflowed { key_hash } else { self.stable_hash(left).or(key_hash) };
+                self.set_pending(cx, primary_key, sent.map(|sent| (sent, true)));
+                return self.send(cx, primary_key, foreign_key.as_deref(), AlwaysRespond, sent);
             }
         }
         let right = self.right.value.decode_option(primary_key, response.value)?;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use streams_plan::TaskId;
-use vltava_client::{CommittedOffset, ProducerConfig, ProducerRecord, TopicPartition};
+use vltava_client::{CommittedOffset, IsolationLevel, OffsetSpec, ProducerConfig, ProducerRecord, TopicPartition};
 
 use super::clients::{Consumer, Producer};
 use super::error::Fault;
@@ -15,7 +15,7 @@ use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
 use super::{LostState, StreamsError};
 use crate::store::{Backend, ByteStore, StoreInfo};
-use crate::task::{TopicMark, TopicUse};
+use crate::task::{CommitMetadata, TopicMark, TopicUse};
 
 pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 
@@ -71,6 +71,11 @@ impl Evidence<'_> {
             Some(mark) => mark.has_id(self.origin) && self.position >= Some(mark.end),
             None => self.is_foreign() || self.position.is_some(),
         }
+    }
+
+    /// Whether the changelog starts after the offset from which the local copy would be restored.
+    fn lacks_head(&self) -> bool {
+        self.own_position().unwrap_or(0) < self.range.start
     }
 
     fn loss(&self, history: History) -> Option<Loss> {
@@ -167,8 +172,9 @@ impl<'a> Survey<'a> {
         let (instance, mut stores) = (self.instance, self.evidence(task, claim)?);
         let (action, is_standby) = (instance.config.lost_state, commits.is_none());
         let inputs = topics::task_inputs(instance, self.topics, task);
-        let is_doubtful =
-            |it: &Evidence<'_>| it.loss(History::Continued).is_some() || (!it.expires && it.range.start > 0);
+        let is_doubtful = |it: &Evidence<'_>| {
+            it.loss(History::Continued).is_some() || (!it.expires && it.range.start > 0) || it.lacks_head()
+        };
         let fetched;
         let commits = match commits {
             Some(commits) => commits,
@@ -219,9 +225,10 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
         lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
+        let stream_time = own().filter_map(|it| CommitMetadata::decode(it)).map(|it| it.partition_time).max();
         let mut marks = Vec::new();
         for (it, remedy) in stores.iter().zip(remedies) {
-            marks.push((TopicUse::Changelog(it.store.id), self.prepare(claim, it, remedy).await?));
+            marks.push((TopicUse::Changelog(it.store.id), self.prepare(claim, it, remedy, stream_time).await?));
         }
         marks.extend(outputs.iter().map(|topic| (TopicUse::RepartitionOutput, self.new_mark(topic))));
         for (index, (topic, _)) in instance.plan.subtopologies[task.subtopology].sources.iter().enumerate() {
@@ -236,6 +243,7 @@ impl<'a> Survey<'a> {
         claim: &mut Claim,
         it: &Evidence<'_>,
         remedy: Option<(Loss, Remedy)>,
+        stream_time: Option<i64>,
     ) -> Result<TopicMark, Fault> {
         let mut mark = self.new_mark(&it.changelog.topic);
         (mark.start, mark.end) = (it.range.start, it.range.end);
@@ -259,10 +267,25 @@ impl<'a> Survey<'a> {
                 let is_complete = it.is_current() && (it.mark.is_some() || it.range.is_empty());
                 if is_complete && it.own_position().is_some_and(|position| position < mark.start) {
                     claim.adopt(self.storage, it.store, it.id, mark.start)?;
+                } else if it.expires && it.lacks_head() && !self.has_expired_head(it, stream_time).await {
+                    tracing::warn!(
+                        "{}; restoring the store without them, although they may not have expired. Check the topic's \
+                         `retention.ms` and `retention.bytes`, and reset the application to compute them again",
+                        it.explain(Loss::Head)
+                    );
                 }
             }
         }
         Ok(mark)
+    }
+
+    /// Whether the first remaining record of a changelog is older than the store's retention. If it is not, the deleted
+    /// records were current or a pause followed them. Their timestamps are gone, so this is no reason to stop.
+    async fn has_expired_head(&self, it: &Evidence<'_>, stream_time: Option<i64>) -> bool {
+        let Some(time) = stream_time.filter(|_| it.store.retention > 0 && !it.range.is_empty()) else { return false };
+        let request = (it.changelog.clone(), OffsetSpec::Timestamp(time.saturating_sub(it.store.retention).max(0)));
+        let listed = self.consumer.admin().list_offsets([request], IsolationLevel::ReadUncommitted).await;
+        listed.into_values().flatten().any(|first| first.offset.is_none_or(|offset| offset > it.range.start))
     }
 
     fn evidence(&self, task: TaskId, claim: &mut Claim) -> Result<Vec<Evidence<'a>>, Fault> {

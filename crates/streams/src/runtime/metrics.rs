@@ -44,6 +44,8 @@ pub struct Metrics {
     pub late: u64,
     /// Records that the error handler skipped or wrote to a dead letter topic.
     pub failed: u64,
+    /// Input offsets that were skipped because their records were deleted before they were read.
+    pub missed: u64,
     /// Records written to output, repartition and changelog topics.
     pub produced: u64,
     /// Records read from changelogs, by active and by standby tasks.
@@ -62,6 +64,7 @@ impl Metrics {
         self.dropped += other.dropped;
         self.late += other.late;
         self.failed += other.failed;
+        self.missed += other.missed;
         self.produced += other.produced;
         self.restored += other.restored;
         self.commits += other.commits;
@@ -77,6 +80,7 @@ impl fmt::Display for Metrics {
             ("dropped_records", self.dropped),
             ("late_records", self.late),
             ("failed_records", self.failed),
+            ("missed_records", self.missed),
             ("produced_records", self.produced),
             ("restored_records", self.restored),
             ("commits", self.commits),

@@ -81,7 +81,7 @@ impl Tasks {
     ) -> Result<Tasks, Fault> {
         let committed = reader_config(&instance).isolation_level(IsolationLevel::ReadCommitted);
         let main = reader_config(&instance).isolation_level(main_isolation(&instance.config));
-        let consumer = Consumer::new(main.in_group(instance.id.clone()))?;
+        let consumer = Consumer::new(main.in_group(instance.id.clone()).offset_reset(OffsetReset::None))?;
         let restorer = Consumer::new(committed.offset_reset(OffsetReset::None))?;
         let (hosted, claims, assigned, inputs, changelogs, polls_changelogs_first) = Default::default();
         Ok(Tasks {
@@ -302,14 +302,6 @@ impl Tasks {
             if self.instance.saved_mark(&commit.metadata, topic).is_some_and(|mark| !mark.has_id(topics[topic].id)) {
                 tracing::warn!(topic, partition, offset, "the input was recreated; reading it from its start");
                 commit.offset = start;
-            } else if offset < start {
-                tracing::warn!(
-                    topic,
-                    partition,
-                    offset,
-                    start,
-                    "input records were deleted before they were processed"
-                );
             }
         }
         let uncommitted: Vec<_> = partitions.into_iter().filter(|it| !committed.contains_key(it)).collect();
@@ -423,6 +415,36 @@ impl Tasks {
             polled = second.0.poll(IDLE_TICK), if second.1 => second.2(polled),
             else => std::future::pending().await,
         }
+    }
+
+    /// Handles a poll that found an input's position outside its log, and returns any other poll. The consumer's own
+    /// reset would not report the skipped offsets.
+    pub async fn reset_position(
+        &mut self,
+        polled: Option<Polled>,
+        metrics: &mut Metrics,
+    ) -> Result<Option<Polled>, Fault> {
+        let (input, offset, end) = match polled {
+            _ if matches!(self.instance.config.consumer.offset_reset, OffsetReset::None) => return Ok(polled),
+            Some(Polled::Inputs(Err(ConsumerError::OffsetOutOfRange { partition, offset, .. }))) => {
+                (partition, offset, None)
+            }
+            Some(Polled::Inputs(Err(ConsumerError::Truncated { partition, position, end, .. }))) => {
+                (partition, position, end)
+            }
+            other => return Ok(other),
+        };
+        let next = if end.is_some() { end } else { self.reset_offsets(vec![input.clone()]).await?.remove(&input) };
+        let next = next.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {input}")))?;
+        let (topic, partition) = (&*input.topic, input.partition);
+        if next > offset {
+            metrics.missed += next.abs_diff(offset);
+            tracing::warn!(topic, partition, offset, next, "input records were deleted before they were processed");
+        } else {
+            tracing::warn!(topic, partition, offset, next, "the input was truncated or recreated");
+        }
+        self.consumer.seek(&input, next)?;
+        Ok(None)
     }
 
     /// Gives the tasks what a poll has returned, and then the consumers' positions.

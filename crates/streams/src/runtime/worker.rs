@@ -212,6 +212,7 @@ impl Worker {
             () = self.membership.changed() => None,
             _ = self.stop.changed() => None,
         };
+        let polled = self.tasks.reset_position(polled, &mut self.metrics).await?;
         self.tasks.receive(polled, &mut self.metrics)?;
         self.tasks.check_rewind().await?;
         self.storage.check()

@@ -12,7 +12,7 @@ const MAX_BYTES: usize = 4096;
 const VERSION: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct CommitMetadata {
+pub(crate) struct CommitMetadata {
     pub partition_time: i64,
     pub clocks: Vec<(String, i64)>,
 }

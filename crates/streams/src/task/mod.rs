@@ -55,7 +55,7 @@ pub(crate) use context::{Clock, Context, Overflow, RecordContext, Slot};
 use input::Input;
 pub(crate) use limits::OutputLimits;
 pub(crate) use marks::{TopicMark, TopicUse};
-use metadata::CommitMetadata;
+pub(crate) use metadata::CommitMetadata;
 pub use records::Headers;
 pub(crate) use records::{Destination, RecordRef, Route};
 

@@ -1,11 +1,12 @@
 //! Values that a codec would not read back, keys without stable bytes, and the log of dropped records.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io::{Read, Seek};
 
 use serde::{Deserialize, Serialize};
 use vltava_streams::codec::{Codec, CodecError, Field, Json, Opt, Str};
-use vltava_streams::testing::{TestDriver, TestOptions, TestTopic};
+use vltava_streams::testing::{RawRecord, TestDriver, TestOptions, TestTopic};
 use vltava_streams::{Data, ErrorHandler, Topology, Windows};
 
 use crate::{ms, send};
@@ -47,6 +48,41 @@ fn json_keeps_floats_and_the_order_of_sorted_maps() {
         assert_eq!(Json.decode(&Field::value("topic"), number.to_string().as_bytes()).ok(), Some(number));
     }
     assert_eq!(encoded(Json, BTreeMap::from([(9, 0), (10, 1)])).unwrap(), r#"{"9":0,"10":1}"#);
+}
+
+#[test]
+fn json_rejects_input_that_an_untyped_value_would_round() {
+    type Row = (f64, BTreeMap<String, serde_json::Value>);
+    let read = |text: String| Codec::<Row>::decode(&Json, &Field::value("topic"), text.as_bytes());
+    for number in ["18446744073709551616", "-9223372036854775809", "0.1234567890123456789", "9007199254740993.0"] {
+        let error = read(format!(r#"[0,{{"a":[{number}]}}]"#)).unwrap_err().to_string();
+        assert!(error.contains("would round the number at byte 9"), "{error}");
+        assert!(read(format!(r#"[{number},{{"a":"{number}","b":0.5}}]"#)).is_ok(), "{number}");
+    }
+    for number in ["18446744073709551615", "0.30000000000000004", "1.50000000000000000000"] {
+        assert!(read(format!(r#"[0,{{"a":{number}}}]"#)).is_ok(), "{number}");
+    }
+}
+
+#[test]
+fn key_with_a_fixed_hasher_keeps_its_bytes() {
+    let key: HashMap<u8, u8, BuildHasherDefault<DefaultHasher>> = (0..30).map(|number| (number, 0)).collect();
+    assert_eq!(serde_json::to_string(&key).unwrap(), encoded(Json, key).unwrap());
+}
+
+#[test]
+fn repeated_subscription_of_a_row_with_stable_bytes_keeps_the_hash_that_java_accepts() {
+    let topology = Topology::new("app");
+    let [left, right] = ["left", "right"].map(|name| topology.table::<String, String>(name, name, Str, Str));
+    left.join_by_foreign_key(&right, "a", |_, value| value.clone(), |_, value| value.clone()).to("out", Str, Str);
+    let mut driver = TestDriver::new(&topology).unwrap();
+    send(&mut driver, "right", "r=x@0");
+    send(&mut driver, "left", "l=r@0");
+    let outdated = RawRecord::new("app-a-subscription-response-topic", Some(&b"l"[..]), Some(&[0_u8; 18][..]), 0);
+    driver.send_raw(outdated).unwrap();
+    let sent = driver.records("app-a-subscription-registration-topic");
+    let hash = |index: usize| sent[index].value.as_ref().unwrap()[2..18].to_vec();
+    assert_eq!((sent.len(), hash(0)), (2, hash(1)));
 }
 
 /// Returns the error of storing `value` as an aggregate.

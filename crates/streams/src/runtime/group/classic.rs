@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
-use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberError, NewTopic};
+use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberError};
 use wire::JoinGroupResponse;
 
 use super::{MAX_RETRY_BACKOFF, Member, RETRY_BACKOFF};
@@ -194,13 +194,7 @@ impl Classic<'_> {
     }
 
     async fn create_topics(&self, planned: &streams_plan::Plan) -> Result<(), Fault> {
-        let topics = planned.missing_topics.iter().map(|topic| {
-            let mut new = NewTopic::with_defaults(topic.name.clone());
-            new.partitions = Some(topic.partitions);
-            new.replication_factor = Some(topic.replication_factor).filter(|factor| *factor > 0);
-            new.configs.extend(topic.configs.iter().cloned());
-            new
-        });
+        let topics = planned.missing_topics.iter().map(topics::new_topic);
         for (name, outcome) in self.admin.create_topics(topics.collect::<Vec<_>>(), Execution::Apply).await {
             if let Some(error) = outcome.err().filter(|error| error.code() != Some(ErrorCode::TopicAlreadyExists)) {
                 return Err(Fault::of_cluster(error.code(), &format!("cannot create topic {name}: {error}")));

@@ -140,6 +140,10 @@ impl Consumer {
                 (_, Some(committed), _) => committed.offset,
                 (_, _, OffsetReset::Earliest) => log.start,
                 (_, _, OffsetReset::Latest) => log.end(isolation),
+                _ if !records.is_empty() => break,
+                (Some(offset), ..) => {
+                    return Err(ConsumerError::OffsetOutOfRange { partition: partition.clone(), offset });
+                }
                 _ => return Err(ConsumerError::NoOffset { partition: partition.clone() }),
             };
             let (fetched, next) = cluster.read(partition, position, 1 + world.dice.below(MAX_FETCH) as i64, isolation);

@@ -185,6 +185,19 @@ async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn input_deleted_before_it_is_read_is_counted() {
+    let (app, streams) = App::counting().await;
+    streams.close().await.unwrap();
+    app.produce_lines(&["gone", "gone", "z"]).await;
+    let before = [(TopicPartition::new(app.topic("lines").as_str(), 0), 3)];
+    assert!(app.admin().delete_records(before).await.values().all(Result::is_ok));
+    let streams = app.start_counting("a", LostState::Stop).await;
+    expect(&streams, "x x y z").await;
+    streams.close().await.unwrap();
+    assert_eq!(streams.metrics().missed, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn recreated_input_is_read_from_its_start() {
     let (app, streams) = App::counting().await;
     app.delete("lines").await;
