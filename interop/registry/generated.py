@@ -34,9 +34,6 @@ from google.protobuf import (
 VALUES = 8
 TEXTS = ["", "A", "a", "NaN", "null", "string", "map", "1.5", "1970-01-01", "1970-01-01T00:00:00Z", 'ř"\\\n\0😀']
 Field = descriptor_pb2.FieldDescriptorProto
-# Python's dates cannot hold the extreme values, so logical types are compared as their numbers and bytes.
-fastavro.read.LOGICAL_READERS.clear()
-fastavro.write.LOGICAL_WRITERS.clear()
 
 
 def expect(found: object, expected: object) -> None:
@@ -322,6 +319,9 @@ FORMATS: dict[str, type[Case]] = {"AVRO": Avro, "PROTOBUF": Protobuf, "JSON": Js
 
 
 def main() -> int:
+    # Python's dates cannot hold the extreme values, so logical types are compared as their numbers and bytes.
+    fastavro.read.LOGICAL_READERS.clear()
+    fastavro.write.LOGICAL_WRITERS.clear()
     failures = 0
     for number in range(int(sys.argv[2])):
         case = FORMATS[sys.argv[1]](number)
