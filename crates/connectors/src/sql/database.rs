@@ -5,6 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use connect_api::{Result, Value, async_trait};
 use tokio::sync::mpsc;
 
+use super::limit::Limit;
+
 /// The rows between a driver and their reader.
 const MAX_QUEUED_ROWS: usize = 64;
 
@@ -52,6 +54,7 @@ pub(super) enum Kind {
 pub(super) struct Column {
     pub name: String,
     pub kind: Kind,
+    pub limit: Option<Limit>,
     pub nullable: bool,
     /// Whether it is part of the primary key.
     pub is_key: bool,
@@ -59,7 +62,7 @@ pub(super) struct Column {
 
 impl Column {
     pub(super) fn new(name: &str, kind: Kind) -> Column {
-        Column { name: name.to_owned(), kind, nullable: true, is_key: false }
+        Column { name: name.to_owned(), kind, limit: None, nullable: true, is_key: false }
     }
 }
 

@@ -5,6 +5,7 @@
 mod address;
 mod database;
 mod dialect;
+mod limit;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod postgres;

@@ -14,6 +14,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use super::address::{Address, URL_KEY, invalid};
 use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
+use super::limit::Limit;
 use crate::net::{ConfiguredFile, TlsFiles};
 use crate::postgres::connection::{Endpoint, Tls, describe};
 
@@ -69,8 +70,11 @@ impl Postgres {
 
     async fn columns(&self, sql: &str) -> Result<Vec<Column>, tokio_postgres::Error> {
         let statement = self.client.prepare(sql).await?;
-        let columns = statement.columns().iter();
-        Ok(columns.map(|column| Column::new(column.name(), kind(column.type_(), column.type_modifier()))).collect())
+        let columns = statement.columns().iter().map(|column| Column {
+            limit: limit(column.type_(), column.type_modifier()),
+            ..Column::new(column.name(), kind(column.type_(), column.type_modifier()))
+        });
+        Ok(columns.collect())
     }
 }
 
@@ -150,6 +154,27 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
         }
         _ if column_type.name() == "hstore" => Kind::Hstore,
         _ => Kind::Text,
+    }
+}
+
+fn limit(column_type: &Type, modifier: i32) -> Option<Limit> {
+    let size = usize::try_from(modifier).ok();
+    match (column_type, column_type.kind()) {
+        (_, types::Kind::Array(inner) | types::Kind::Domain(inner)) => limit(inner, modifier),
+        (&Type::VARCHAR, _) => size?.checked_sub(4).map(Limit::Characters),
+        (&Type::NAME, _) => Some(Limit::Bytes(63)),
+        (&Type::CHAR, _) => Some(Limit::Bytes(1)),
+        // This is the scale in most values of `lc_monetary`.
+        (&Type::MONEY, _) => Some(Limit::Fraction(2)),
+        (&Type::TIMETZ, _) => Some(Limit::Fraction(size.unwrap_or(6))),
+        // Bits 26 to 28 of the modifier stand for hours, minutes and seconds. Its lower half is the precision.
+        (&Type::INTERVAL, _) => Some(match (modifier >> 26) & 7 {
+            0 => Limit::ClockFields(0),
+            1 => Limit::ClockFields(1),
+            2 | 3 => Limit::ClockFields(2),
+            _ => Limit::Fraction((size.unwrap_or(6) & 0xffff).min(6)),
+        }),
+        _ => None,
     }
 }
 

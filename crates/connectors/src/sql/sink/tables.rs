@@ -9,7 +9,7 @@ use super::change::{Change, Field, shared_table};
 use super::config::{Action, Settings};
 use super::convert::{Converter, column_kind};
 use super::statement::{OldRow, Operation, Table};
-use crate::sql::database::{Column, Database, TableName, find_column};
+use crate::sql::database::{Column, Database, Kind, TableName, find_column};
 use crate::sql::dialect::Dialect;
 
 const MAX_CACHED_TABLES: usize = 10_000;
@@ -72,7 +72,7 @@ impl Tables {
                 table
             }
         };
-        bind(table, change, index, settings)
+        bind(table, change, index, settings).map(Some)
     }
 }
 
@@ -89,6 +89,7 @@ fn missing_columns(columns: &[Column], change: &Change<'_>, settings: &Settings)
         let is_key = index < change.key_count;
         Some(Column {
             kind: column_kind(field.schema, &field.value)?,
+            limit: None,
             name: settings.naming.fold_case(field.name),
             nullable: !is_key && field.schema.is_none_or(|schema| schema.optional),
             is_key,
@@ -153,21 +154,24 @@ fn next_alteration(columns: Option<&[Column]>, change: &Change<'_>, settings: &S
     }
 }
 
-fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Option<Operation>> {
+fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Operation> {
     let converter = Converter { settings, is_event: change.is_event, has_rounded: false.into() };
     let (mut columns, mut parameters) = (Vec::new(), Vec::new());
     let mut is_bound = vec![false; table.columns.len()];
     for (expected, field) in change.fields.iter().enumerate() {
         let Some(position) = position(&table.columns, expected, field) else { continue };
-        let Column { name, kind, .. } = &table.columns[position];
+        let Column { name, kind, limit, .. } = &table.columns[position];
         if std::mem::replace(&mut is_bound[position], true) {
             return Err(Error::data(format!("two fields would share the column `{name}`")));
         }
         let parameter = converter.parameter(field.schema, &field.value, kind);
-        parameters.push(parameter.map_err(|error| error.context(format_args!("column `{name}`")))?);
+        let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
+        let limited = if matches!(kind, Kind::Array(_)) { &*field.value } else { &parameter };
+        let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
+        parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
-        if converter.has_rounded.take() {
-            warn("rounded", "a value was rounded to the column's type; use a type with more digits, or text");
+        if converter.has_rounded.take() || exceeds_limit {
+            warn("rounded", "a value was rounded or truncated to the column's type; use a wider type, or text");
         }
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action == Action::Upsert && expected < change.key_count {
@@ -181,8 +185,7 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
     }
     match change.action {
         Action::Insert if columns.is_empty() => Err(Error::data("the value has no fields")),
-        Action::Update if columns.len() == change.key_count => Ok(None),
-        action => Ok(Some(Operation {
+        action => Ok(Operation {
             index,
             table,
             action,
@@ -191,6 +194,6 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
             parameters,
             is_complete: change.is_complete,
             old_row: OldRow::SameKey,
-        })),
+        }),
     }
 }

@@ -197,6 +197,9 @@ impl Session {
                 Ok(Some(mut create)) if matches!(create.action, Action::Patch | Action::Update) => {
                     if let Some(deletes) = moves.deletes.get(&index) {
                         join_move(&mut create, deletes, &mut operations);
+                    } else if create.action == Action::Update && create.columns.len() == create.key_count {
+                        // It changes neither the key nor another column.
+                        continue;
                     }
                     operations.push(create);
                 }

@@ -40,6 +40,16 @@ async fn key_update_keeps_a_toast_value_across_batches_and_repeats() {
 }
 
 #[tokio::test]
+async fn update_mode_moves_a_row_when_only_its_key_is_set() {
+    for mut database in Database::each().await {
+        database.execute(TOASTED).await;
+        let (_host, mut task) = start(&database, &[&UPSERT[..], &[("insert.mode", "update")]].concat()).await;
+        task.put(&key_update()).await.unwrap();
+        assert_eq!(database.rows("SELECT * FROM t").await, ["2|large"]);
+    }
+}
+
+#[tokio::test]
 async fn toast_value_without_an_old_row_is_reported() {
     let mut database = Database::sqlite();
     database.execute(TOASTED).await;
@@ -69,7 +79,17 @@ async fn part_of_the_primary_key_changes_at_most_one_row() {
 
 #[tokio::test]
 async fn rounded_values_are_reported() {
+    let names = [63, 64].map(|length| format!("{:?}", "x".repeat(length)));
     let cases = [
+        ("NAME", names[0].as_str(), names[1].as_str()),
+        (r#""char""#, r#""a""#, r#""ab""#),
+        ("VARCHAR(3)", r#""až ""#, r#""až  ""#),
+        ("VARCHAR(3)[]", r#"["ab "]"#, r#"["ab  "]"#),
+        ("MONEY", "1.25", "1.255"),
+        ("TIMETZ(0)", r#""01:02:03.0Z""#, r#""01:02:03.5Z""#),
+        ("INTERVAL(1)", "1500000000", "1550000000"),
+        ("INTERVAL DAY", r#""P0Y0M3DT0H0M0S""#, "259200000000000"),
+        ("INTERVAL HOUR TO MINUTE", "60000000000", "61000000000"),
         ("NUMERIC(5,1)", "1.50", "1.55"),
         ("NUMERIC(5,1)[]", "[1.5]", "[1.55]"),
         ("REAL", "0.1", "0.123456789"),
