@@ -105,7 +105,7 @@ impl ConsoleProducer {
         let max_request_size = config.max_request_size;
         let mut sending = Sending::new(config, self.topic.clone(), true)?;
         let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, max_request_size)?;
+        let mut lines = lines::read(Source::Input { prompt }, Content::Bytes, None, max_request_size)?;
         let mut stop = Stop::new()?;
         let failed = loop {
             let line = tokio::select! {

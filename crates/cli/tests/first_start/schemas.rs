@@ -114,6 +114,13 @@ fn an_export_is_imported_unchanged() {
 }
 
 #[test]
+fn a_blank_line_that_may_be_a_tombstone_is_reported_once() {
+    let shop = Shop::start();
+    let (_, error) = shop.run(0, "produce t --schema order.avsc", "{\"id\":1}\n\n\n");
+    assert!(error.contains("line 2: blank lines are skipped") && !error.contains("line 3"), "{error}");
+}
+
+#[test]
 fn records_are_encoded_and_decoded_and_bad_ones_are_reported() {
     let shop = Shop::start();
     shop.write("key.proto", "syntax = 'proto3'; message Other {} message Key { string name = 1; }");

@@ -62,15 +62,16 @@ impl std::fmt::Display for Unread {
 }
 
 /// Starts to read; the channel ends after the last line. [`Content::Text`] stands for JSON lines, of which blank ones
-/// are skipped. Must be called within a runtime.
+/// are skipped, with `blank_warning` for the first of each file. Must be called within a runtime.
 pub fn read(
     source: Source,
     content: Content,
+    blank_warning: Option<&'static str>,
     max_request_size: usize,
 ) -> io::Result<mpsc::Receiver<Result<Line, Unread>>> {
     let (lines, received) = mpsc::channel(LINES_AHEAD);
     let memory = Arc::new(Semaphore::new(BYTES_AHEAD));
-    let reader = Reader { lines, content, max_request_size, memory, runtime: Handle::current() };
+    let reader = Reader { lines, content, blank_warning, max_request_size, memory, runtime: Handle::current() };
     runtime::spawn_thread("lines", move || {
         if let Err(message) = reader.read_all(&source) {
             // If the command has ended, it does not need the error.
@@ -83,6 +84,7 @@ pub fn read(
 struct Reader {
     lines: mpsc::Sender<Result<Line, Unread>>,
     content: Content,
+    blank_warning: Option<&'static str>,
     max_request_size: usize,
     memory: Arc<Semaphore>,
     runtime: Handle,
@@ -119,11 +121,16 @@ impl Reader {
         show_prompt(prompt)?;
         let mut lines = Lines::new(input, self.content, limit)?;
         warn_of_utf16(&lines, name);
-        let mut has_warned = false;
+        let (mut has_warned, mut blank_warning) = (false, self.blank_warning);
         for number in 1.. {
             let line = match lines.next_line() {
                 Ok(None) => break,
-                Ok(Some(bytes)) if self.content == Content::Text && bytes.trim_ascii().is_empty() => None,
+                Ok(Some(bytes)) if self.content == Content::Text && bytes.trim_ascii().is_empty() => {
+                    if let Some(message) = blank_warning.take() {
+                        terminal::warn(&format!("{name}, line {number}: {message}"));
+                    }
+                    None
+                }
                 Ok(Some(bytes)) => {
                     let bytes = self.checked(bytes, (name, number), &mut has_warned)?;
                     Some(Ok(self.line(bytes, number, file)))

@@ -169,7 +169,10 @@ impl Produce {
         };
         let is_json = self.json_lines || encoding.0[1].is_some();
         let content = if is_json { Content::Text } else { Content::Bytes };
-        let mut lines = lines::read(source, content, max_request_size)?;
+        // `consume` prints a tombstone as a blank line.
+        let blank_warning = (!self.json_lines)
+            .then_some("blank lines are skipped; to copy tombstones, use `consume --json` and `produce --json-lines`");
+        let mut lines = lines::read(source, content, blank_warning, max_request_size)?;
         let mut number = 0_u64;
         loop {
             let line = tokio::select! {
