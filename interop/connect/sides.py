@@ -71,7 +71,7 @@ class Side:
         def is_stored() -> bool:
             self.check_has_not_failed(connector)
             stored = self.worker.call("GET", f"/connectors/{connector}/offsets")["offsets"]
-            return any(entry["offset"] == offset for entry in stored)
+            return any(offset.items() <= (entry["offset"] or {}).items() for entry in stored)
 
         wait_for(f"{connector} to store {offset}", is_stored)
 

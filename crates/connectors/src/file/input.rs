@@ -10,7 +10,9 @@ use connect_api::{FileAccess, Result, Warnings};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use super::head::Head;
 use super::{FILE, failed, not_regular};
 
 /// The size of a new read buffer.
@@ -29,9 +31,9 @@ pub(super) enum Progress {
     Missing,
     /// Standard input is closed.
     Ended,
-    /// The file is shorter than the position. The next read starts at its beginning.
+    /// The file is shorter than the position, or was rewritten. The next read starts at its beginning.
     Truncated,
-    /// The old file is read to its end, and its name now belongs to another. The next read starts at that one's beginning.
+    /// The name now belongs to another file. The next read starts at that one's beginning.
     Replaced,
 }
 
@@ -42,22 +44,55 @@ pub(super) struct Follower {
     file: Option<File>,
     /// The position of the next read.
     position: u64,
+    /// The start of the file, as far as the task has taken its lines.
+    pub(super) head: Head,
+    /// The fingerprint of the stored offset, until the file is opened.
+    stored: Option<String>,
+    /// When the file's start was last compared with `head`.
+    compared_at: Instant,
     warnings: Warnings,
 }
 
 impl Follower {
-    pub(super) fn new(name: &str, files: Arc<dyn FileAccess>, position: u64, warnings: Warnings) -> Follower {
-        Follower { name: name.to_owned(), files, file: None, position, warnings }
+    pub(super) fn new(
+        name: &str,
+        files: Arc<dyn FileAccess>,
+        position: u64,
+        stored: Option<String>,
+        warnings: Warnings,
+    ) -> Follower {
+        Follower {
+            name: name.to_owned(),
+            files,
+            file: None,
+            position,
+            head: Head::default(),
+            stored,
+            compared_at: Instant::now(),
+            warnings,
+        }
     }
 
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
-        if self.file.is_none() {
-            self.file = self.open().await?;
+        let progress = self.advance(buffer).await?;
+        if matches!(progress, Progress::Truncated | Progress::Replaced) {
+            (self.file, self.position) = (None, 0);
         }
-        if self.file.is_none() {
-            return Ok(Progress::Missing);
+        Ok(progress)
+    }
+
+    async fn advance(&mut self, buffer: &mut BytesMut) -> Result<Progress> {
+        if self.file.is_none()
+            && let Some(progress) = self.open().await?
+        {
+            return Ok(progress);
         }
+        let length = buffer.len();
         if self.read_more(buffer).await? {
+            if self.is_rewritten().await? {
+                buffer.truncate(length);
+                return Ok(Progress::Truncated);
+            }
             return Ok(Progress::Data);
         }
         let progress = self.check().await?;
@@ -65,20 +100,38 @@ impl Follower {
         if progress == Progress::Replaced && self.read_more(buffer).await? {
             return Ok(Progress::Data);
         }
-        if progress != Progress::Idle {
-            (self.file, self.position) = (None, 0);
-        }
         Ok(progress)
     }
 
-    async fn open(&self) -> Result<Option<File>> {
+    /// Whether the open file was truncated and has grown past the position again, as it can during a pause.
+    async fn is_rewritten(&mut self) -> Result<bool> {
+        if self.compared_at.elapsed() < IDLE_INTERVAL {
+            return Ok(false);
+        }
+        self.compared_at = Instant::now();
+        let Some(file) = &mut self.file else { return Ok(false) };
+        let head = Head::read(file, self.position).await.map_err(|error| failed("read", &self.name, error))?;
+        Ok(!head.starts_with(&self.head.fingerprint()))
+    }
+
+    /// Opens the file at the position, or returns why it cannot be read from there.
+    async fn open(&mut self) -> Result<Option<Progress>> {
         let path = self.files.resolve(FILE, &self.name)?;
         match tokio::fs::metadata(&path).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Progress::Missing)),
             Ok(metadata) if !metadata.is_file() => return Err(not_regular(&self.name).into()),
             _ => {}
         }
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
+        let stored = self.stored.take().filter(|_| self.position > 0);
+        if file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position) {
+            return Ok(Some(Progress::Truncated));
+        }
+        self.head = Head::read(&mut file, 0).await.map_err(|error| failed("read", &path, error))?;
+        if stored.is_some_and(|stored| !self.head.starts_with(&stored)) {
+            return Ok(Some(Progress::Replaced));
+        }
+        self.head.truncate(self.position);
         if let Some(before) = self.position.checked_sub(1)
             && file.seek(SeekFrom::Start(before)).await.is_ok()
             && file.read_u8().await.is_ok_and(|byte| !matches!(byte, b'\n' | b'\r'))
@@ -87,7 +140,8 @@ impl Follower {
             self.warnings.warn(FILE, format_args!("the stored position {position} is inside a line; {remedy}"));
         }
         file.seek(SeekFrom::Start(self.position)).await.map_err(|error| failed("seek in", &path, error))?;
-        Ok(Some(file))
+        self.file = Some(file);
+        Ok(None)
     }
 
     async fn read_more(&mut self, buffer: &mut BytesMut) -> Result<bool> {

@@ -1,5 +1,6 @@
 //! The file connectors: a source that follows a text file, and a sink that appends to one.
 
+mod head;
 mod input;
 mod sink;
 mod source;

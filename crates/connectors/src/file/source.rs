@@ -13,6 +13,7 @@ use serde_json::json;
 use super::FILE;
 use super::input::{Follower, IDLE_INTERVAL, Progress, read_stdin};
 
+const FINGERPRINT: &str = "fingerprint";
 const MAX_LINE: &str = "max.line.bytes";
 
 pub(crate) struct FileSource;
@@ -63,8 +64,10 @@ impl Connector for FileSource {
         let (mut file, mut position) = (None, 0);
         if let Some(name) = config.get(FILE) {
             let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);
-            position = context.host.offset(&partition).await?.as_ref().map_or(Ok(0), position_of)?;
-            file = Some((Follower::new(name, files.clone(), position, config.warnings().clone()), partition));
+            let offset = context.host.offset(&partition).await?;
+            position = offset.as_ref().map_or(Ok(0), position_of)?;
+            let stored = offset.as_ref().and_then(|it| it.get(FINGERPRINT)?.as_str()).map(str::to_owned);
+            file = Some((Follower::new(name, files.clone(), position, stored, config.warnings().clone()), partition));
         }
         Ok(Task::Source(Box::new(Lines {
             name: config.get(FILE).unwrap_or("standard input").to_owned(),
@@ -121,6 +124,9 @@ impl Lines {
 
     fn take_line(&mut self, length: usize, with_end: usize, timestamp_ms: i64) -> Record {
         let mut line = self.buffer.split_to(with_end).freeze();
+        if let Some((follower, _)) = &mut self.file {
+            follower.head.append(&line);
+        }
         line.truncate(length);
         let text = Text::try_from(line.clone()).unwrap_or_else(|_| self.repair(&line));
         self.position += with_end as u64;
@@ -168,14 +174,23 @@ impl Lines {
     }
 
     fn batch(&self, records: Vec<Record>) -> SourceBatch {
-        let offset = || Some(SourceOffset::from_iter([("position".to_owned(), self.position.into())]));
-        let offsets = self.file.iter().map(|(_, partition)| (partition.clone(), offset())).collect();
+        let offset = |follower: &Follower| {
+            SourceOffset::from_iter([
+                ("position".to_owned(), self.position.into()),
+                (FINGERPRINT.to_owned(), follower.head.fingerprint().into()),
+            ])
+        };
+        let offsets =
+            self.file.iter().map(|(follower, partition)| (partition.clone(), Some(offset(follower)))).collect();
         SourceBatch { records, offsets, ..SourceBatch::default() }
     }
 
     /// Continues at the beginning of the file.
     fn restart(&mut self, event: &str) -> SourceBatch {
         let records = self.take_rest();
+        if let Some((follower, _)) = &mut self.file {
+            follower.head.truncate(0);
+        }
         let (file, position) = (&self.name, std::mem::take(&mut self.position));
         tracing::warn!(file, position, "the file was {event}; reading it from its beginning");
         self.host.set_detail(event, json!({ "position": position, "timestamp_ms": now_ms() }));

@@ -99,6 +99,30 @@ async fn source_waits_for_its_file_and_reports_truncation_and_replacement() {
 }
 
 #[tokio::test]
+async fn source_reads_all_of_a_longer_file_that_replaced_its_own() {
+    let (_directory, path, host) = setup();
+    append(&path, b"a\nb\n");
+    // An offset without a fingerprint is accepted, and gets one.
+    let [partition, offset] = [serde_json::json!({"filename": path.to_str()}), serde_json::json!({"position": 2})]
+        .map(|it| it.as_object().cloned());
+    host.store(&connect_api::SourceBatch { offsets: vec![(partition.unwrap(), offset)], ..Default::default() });
+    assert_eq!(poll(&host, &mut source(&host, &path).await).await, ["b"]);
+
+    fs::write(&path, "c\nb\nd\n").unwrap();
+    let mut task = source(&host, &path).await;
+    assert!(poll(&host, &mut task).await.is_empty());
+    assert_eq!(host.stored().details["replaced"]["position"], 4);
+    assert_eq!(poll(&host, &mut task).await, ["c", "b", "d"]);
+
+    fs::write(&path, "while\npaused\n").unwrap();
+    tokio::time::sleep(super::input::IDLE_INTERVAL).await;
+    assert!(poll(&host, &mut task).await.is_empty());
+    assert_eq!(poll(&host, &mut task).await, ["while", "paused"]);
+    append(&path, b"e\n");
+    assert_eq!(poll(&host, &mut source(&host, &path).await).await, ["e"]);
+}
+
+#[tokio::test]
 async fn long_line_stops_the_source_after_the_lines_before_it() {
     for long in ["01234567890", "01234567890\n"] {
         let (_directory, path, host) = setup();
