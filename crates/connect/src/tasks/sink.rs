@@ -35,8 +35,6 @@ const MIN_RECOMMIT_DELAY: Duration = Duration::from_millis(100);
 const CAUTIOUS_BATCHES: u32 = 1000;
 /// The number of records for [`Caution::SingleRecords`].
 const SINGLE_RECORDS: usize = 1000;
-/// After this many retriable errors, a batch is split, because each attempt may write a part of it again.
-const MAX_BATCH_ATTEMPTS: u32 = 5;
 
 /// How a task begins after a failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,10 +139,6 @@ pub(super) struct Sink {
     commit_interval: Duration,
     cautious_batches: u32,
     single_records: usize,
-    /// The retriable errors of this batch, in calls with several records.
-    batch_failures: u32,
-    /// How many records of this batch are passed one at a time after those errors.
-    split_records: usize,
     /// The consumer's partitions are paused.
     is_held: bool,
 }
@@ -183,8 +177,6 @@ impl Sink {
             commit_interval: settings.commit_interval,
             cautious_batches: if caution == Caution::None { 0 } else { CAUTIOUS_BATCHES },
             single_records: if caution == Caution::SingleRecords { SINGLE_RECORDS } else { 0 },
-            batch_failures: 0,
-            split_records: 0,
             is_held: false,
         })
     }
@@ -405,7 +397,7 @@ impl Sink {
     /// Passes the batch to the task, or no records if it is empty.
     async fn put(&mut self) -> Result<()> {
         loop {
-            let mut count = if self.split_records > 0 { self.batch.len().min(1) } else { self.batch.len() };
+            let mut count = self.batch.len();
             if self.single_records > 0 && count > 0 {
                 self.commit().await?;
                 count = 1;
@@ -413,9 +405,6 @@ impl Sink {
             match self.member.serve(self.task.put(&self.batch[..count])).await {
                 Err(error) if error.kind == ErrorKind::Retriable => {
                     self.retry_at = Some(Instant::now() + self.errors.call_failed(&error, &mut self.attempts));
-                    if count > 1 {
-                        self.note_batch_failure();
-                    }
                     return Ok(());
                 }
                 outcome => outcome?,
@@ -424,30 +413,15 @@ impl Sink {
             self.control.metrics.written.add(count as u64);
             self.single_records = self.single_records.saturating_sub(count);
             self.batch.drain(..count);
-            if self.split_records > 0 {
-                self.split_records -= 1;
-                self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
-            }
             if self.batch.is_empty() || self.control.target() == Target::Stop {
                 break;
             }
         }
-        (self.batch_failures, self.split_records) = (0, 0);
         if self.retry_at.take().is_some() {
             self.commit_at.get_or_insert_with(|| Instant::now() + self.commit_interval);
         }
         self.schedule_wake();
         self.errors.flush().await
-    }
-
-    fn note_batch_failure(&mut self) {
-        self.batch_failures += 1;
-        self.split_records = match self.batch_failures {
-            0..MAX_BATCH_ATTEMPTS => 0,
-            // In an outage, one record finds its end, and the others then follow together.
-            MAX_BATCH_ATTEMPTS => 1,
-            _ => self.batch.len(),
-        };
     }
 
     fn schedule_wake(&mut self) {

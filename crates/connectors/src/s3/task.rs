@@ -25,8 +25,6 @@ struct Partition {
     window: Window,
     /// The offset after the last record that was buffered or skipped. Earlier records are repeats after an error.
     next_offset: i64,
-    /// The offset after the last record of a successful `put`. The worker never repeats earlier records.
-    accepted_end: i64,
     /// The wall-clock time at which the window is uploaded.
     deadline_ms: Option<i64>,
     /// The plan that is being replayed or uploaded. It overrides the rotation rules.
@@ -53,7 +51,7 @@ pub(super) struct S3Task {
     partitions: BTreeMap<TopicPartition, Partition>,
     writer: Writer,
     budget: Account,
-    /// A `put` failed, so the worker passes its records again, in one call or in several.
+    /// The last `put` failed, so the worker passes its records again.
     is_repeating: bool,
 }
 
@@ -241,7 +239,7 @@ impl SinkTask for S3Task {
             let partition = self.partitions.entry(record.origin.partition.clone()).or_default();
             if record.origin.offset >= partition.next_offset {
                 self.writer.write(record, partition, now_ms).await?;
-            } else if !is_repeating || record.origin.offset < partition.accepted_end {
+            } else if !is_repeating {
                 return Err(rewound(record, partition.next_offset));
             }
             if self.writer.unreported > self.budget.report_interval() {
@@ -250,14 +248,7 @@ impl SinkTask for S3Task {
         }
         self.upload_due(now_ms).await?;
         self.keep_budget().await?;
-        for same in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
-            if let Some(last) = same.last()
-                && let Some(partition) = self.partitions.get_mut(&last.origin.partition)
-            {
-                partition.accepted_end = last.origin.offset + 1;
-            }
-        }
-        self.is_repeating = is_repeating && self.partitions.values().any(|it| it.accepted_end < it.next_offset);
+        self.is_repeating = false;
         Ok(())
     }
 

@@ -86,35 +86,3 @@ async fn s3_upload_has_a_checksum_on_request() {
         assert_eq!(host.skipped().len(), 1);
     }
 }
-
-#[cfg(feature = "s3")]
-#[tokio::test]
-async fn s3_sink_accepts_a_failed_batch_again_in_parts() {
-    use axum::http::{Method, StatusCode};
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    static UPLOADS: AtomicUsize = AtomicUsize::new(0);
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let bucket = axum::Router::new().fallback(|method: Method, _: String| async move {
-        let fails = method == Method::PUT && UPLOADS.fetch_add(1, Ordering::SeqCst) == 0;
-        (if fails { StatusCode::BAD_REQUEST } else { StatusCode::OK }, [("etag", "1")], "<ListBucketResult/>")
-    });
-    tokio::spawn(async { axum::serve(listener, bucket).await });
-    let config = [
-        ("store.url", &*url),
-        ("s3.bucket.name", "b"),
-        ("aws.access.key.id", "k"),
-        ("aws.secret.access.key", "s"),
-        ("format.class", "json"),
-        ("flush.size", "3"),
-    ];
-    let host = Arc::default();
-    let mut task = sink(start(&host, "s3-sink", &config).await.unwrap());
-    let batch = records("t", ["a", "b", "c"].map(Data::schemaless));
-    task.put(&batch).await.unwrap_err();
-    for part in batch.chunks(1) {
-        task.put(part).await.unwrap();
-    }
-    assert_eq!(UPLOADS.load(Ordering::SeqCst), 2);
-    assert!(task.put(&batch).await.unwrap_err().message.contains("went back"));
-}

@@ -159,8 +159,8 @@ impl SourceTask for LineSource {
     }
 }
 
-/// It rejects the value `reject`, and panics at an error with the message `panic`. It also knows the values `skip`,
-/// `busy` and `fail`, and writes those that begin with `direct` without a flush.
+/// It rejects the value `reject`, and panics at an error with the message `panic`. It also knows the values `skip`
+/// and `fail`, and writes those that begin with `direct` without a flush.
 struct BufferingSink {
     world: Arc<World>,
     host: Arc<dyn TaskHost>,
@@ -183,7 +183,6 @@ impl SinkTask for BufferingSink {
             match record.record.value.value.to_string() {
                 value if value == "reject" => self.host.reject(record, Error::data("it is unwanted")).await?,
                 value if value == "skip" => self.host.skip(record, "it is unwanted"),
-                value if value == "busy" => return Err(Error::retriable("the server is busy")),
                 value if value == "fail" => return Err(Error::failed("the server is confused")),
                 value if value.starts_with("direct") => self.world.output.lock().push(value),
                 value => self.buffer.push(value),

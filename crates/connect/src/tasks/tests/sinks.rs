@@ -149,19 +149,6 @@ async fn restarts_stop_repeating_what_a_failed_put_has_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retries_stop_repeating_what_a_retriable_put_has_written() {
-    let rig = Rig::new(&[]).await;
-    let config = sink(&[("errors.retry.delay.max.ms", "10")]);
-    rig.produce(1, &["direct 1", "direct 2", "busy", "direct 3"]).await;
-    let task = rig.spawn(0, &config);
-    rig.world.has_output(2).await;
-    eventually("two are committed", async || rig.offsets(&config).await == json!([{ "kafka_offset": 2 }])).await;
-    task.stop().await;
-    assert!(rig.world.output.lock().len() <= 13);
-    assert_eq!(rig.offsets(&config).await, json!([{ "kafka_offset": 2 }]));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     let rig = Rig::new(&[]).await;
     let detail = |name: &str| rig.world.statuses.lock().last().and_then(|it| it.details.get(name).cloned());
