@@ -104,7 +104,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
     pipeline.postgres.sql(work.copy, pipeline.copy)
     pipeline.sql(work.before)
     pipeline.capture({**converters, **MODES[mode], "include.unknown.datatypes": True,
-                      "publish.via.partition.root": True})
+                      "publish.via.partition.root": True, "replica.identity.guard": "auto"})
     pipeline.sql(work.after)
     # Small batches separate the records of some key updates.
     pipeline.write_copy(list(tables), {**converters, "consumer.override.max.poll.records": 7})
@@ -128,7 +128,8 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
 
 def later_tables_stay_writable(pipeline: Pipeline) -> None:
     pipeline.sql(f"CREATE ROLE {pipeline.source}; GRANT ALL ON SCHEMA public TO {pipeline.source}")
-    pipeline.capture({})
+    pipeline.capture({"replica.identity.guard": "auto"})
+    pipeline.wait_for_status("vltava_guard_")
     virtual = "VIRTUAL" if pipeline.version >= 18 else "STORED"
     cases = [
         "CREATE TABLE t (n int)", "CREATE TABLE t AS SELECT 1 n", "SELECT 1 n INTO t",
@@ -176,6 +177,7 @@ def generated_key_is_whole_or_rejected(pipeline: Pipeline) -> None:
         return
     pipeline.postgres.sql(table.format(""), pipeline.copy)
     pipeline.capture({})
+    expect(pipeline.sql("SELECT evtname FROM pg_event_trigger"), [], "event triggers by default")
     pipeline.sql(f"DELETE FROM t WHERE n = 1; UPDATE t SET n = {LAST} WHERE n = 2")
     pipeline.write_copy(["t"], {})
     expect(pipeline.rows(pipeline.copy, ["t"]), pipeline.rows(pipeline.source, ["t"]), "the copy")
@@ -194,9 +196,12 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
         TRUNCATE t; ALTER TABLE t ADD e int DEFAULT 1, ALTER a TYPE text, DROP c, ADD c int;
         ALTER TABLE t RENAME b TO f; INSERT INTO i VALUES (1, 1); ALTER TABLE r DETACH PARTITION p;
         CREATE TABLE q (LIKE r); ALTER TABLE r ATTACH PARTITION q FOR VALUES IN (1);
+        BEGIN; CREATE TABLE s (LIKE r); INSERT INTO s VALUES (2);
+        ALTER TABLE r ATTACH PARTITION s FOR VALUES IN (2); COMMIT;
         CREATE TABLE bare (n int); CREATE UNLOGGED TABLE u (n int)""")
     for subject in ["t.q (left out)", "t.x (changed)", "t (key)", "d (key)", "i (identity)", "t (truncate)", "p (DDL)",
-                    "q (DDL)", "bare (blocked)", "u (unpublished)", *(f"t.{column} (DDL)" for column in "acef")]:
+                    "q (DDL)", "s (DDL)", "bare (blocked)", "u (unpublished)",
+                    *(f"t.{column} (DDL)" for column in "acef")]:
         pipeline.wait_for_status(f"public.{subject}")
 
 

@@ -16,7 +16,7 @@ use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
 use super::topics::Topics;
-use super::{guard, publication, slot, types};
+use super::{drift, guard, publication, slot, types};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -49,6 +49,8 @@ pub(super) struct Capture {
     /// The input since the last batch. The batch's records may keep all of it in memory.
     pub batch_bytes: usize,
     pub last_flush: Instant,
+    /// The fingerprint of the table definitions, which is stored with each offset.
+    pub fingerprint: Option<watch::Receiver<String>>,
     run_id: String,
     topics: Topics,
     max_records: usize,
@@ -74,6 +76,7 @@ impl Capture {
             max_records: settings.config.count("max.batch.size").min(max_records),
             batch_bytes: 0,
             last_flush: Instant::now(),
+            fingerprint: None,
             last_offset: None,
             topics: Topics::default(),
             settings,
@@ -157,7 +160,8 @@ impl Capture {
     async fn publish(&mut self) -> Result<()> {
         let statements = publication::plan(&self.catalog, &self.settings).await??;
         let is_new = publication::find(&self.catalog, self.settings.publication()).await?.is_none();
-        guard::apply(&self.catalog, &self.settings, is_new).await?;
+        let trigger = guard::apply(&self.catalog, &self.settings, is_new).await?;
+        self.host.set_detail("event_trigger", trigger.into());
         for statement in statements {
             let context = format!("cannot set up the publication {}", self.settings.publication());
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
@@ -212,12 +216,17 @@ impl Capture {
     pub(super) async fn flush(&mut self, offset: &Offset) -> Result<()> {
         self.batch_bytes = 0;
         let count = self.events.records.len();
-        if count == 0 && self.last_offset.as_ref() == Some(offset) {
+        let has_ddl = self.fingerprint.as_ref().is_some_and(|it| it.has_changed().unwrap_or(false));
+        if count == 0 && !has_ddl && self.last_offset.as_ref() == Some(offset) {
             return Ok(());
+        }
+        let mut written = offset.write();
+        if let Some(fingerprint) = &mut self.fingerprint {
+            written.insert(drift::OFFSET_KEY.to_owned(), fingerprint.borrow_and_update().as_str().into());
         }
         let batch = SourceBatch {
             records: std::mem::replace(&mut self.events.records, Vec::with_capacity(count)),
-            offsets: vec![(offset::partition(self.settings.prefix()), Some(offset.write()))],
+            offsets: vec![(offset::partition(self.settings.prefix()), Some(written))],
             ticket: Some(offset.resume.0),
             ends_transaction: false,
         };

@@ -5,12 +5,17 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::Result;
+use connect_api::{Result, SourceOffset};
+use md5::{Digest, Md5};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::catalog::{Catalog, Listed, get};
 use super::config::Settings;
 use super::publication;
+
+/// The key of the source offset for the fingerprint, which reveals DDL between two runs of the task.
+pub(super) const OFFSET_KEY: &str = "ddl_fingerprint";
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,29 +29,68 @@ const COLUMNS: &str = "
         atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY ($1) AND attnum > 0";
 
-/// Finds a partition that was attached in a later transaction than the one that created it.
+/// Finds a partition that existed before it was attached. ATTACH PARTITION rewrites all its rows in `pg_attribute`,
+/// whereas PARTITION OF writes them in an earlier command than the row in `pg_inherits`.
 const ATTACHED: &str = "SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = inhrelid JOIN pg_type t ON t.oid = reltype
-    WHERE inhrelid = $1 AND NOT i.xmin = t.xmin";
+    WHERE inhrelid = $1 AND (NOT i.xmin = t.xmin OR NOT EXISTS (
+        SELECT FROM pg_attribute a WHERE attrelid = inhrelid AND attnum > 0 AND NOT attisdropped
+            AND a.xmin = i.xmin AND a.cmin::text::int8 < i.cmin::text::int8))";
 
 #[derive(Default)]
 struct State {
     tables: HashMap<u32, Listed>,
     /// The name and type by table and column number.
     columns: HashMap<(u32, i16), (String, String)>,
+    /// A hash of the name, columns and partitions of each captured table.
+    hashes: HashMap<u32, u64>,
+}
+
+impl State {
+    /// Offsets store the result, so a change to `fact`'s format causes a false warning after an upgrade.
+    fn add_to_hash(&mut self, table: u32, fact: &str) {
+        let digest = Md5::digest(format!("{table} {fact}"));
+        let hash = digest[..8].iter().fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
+        *self.hashes.entry(table).or_default() ^= hash;
+    }
+
+    /// Covers the tables up to `max_oid`, so that a table created later does not change it.
+    fn fingerprint(&self, max_oid: u32) -> String {
+        let hash = self.hashes.iter().filter(|(oid, _)| **oid <= max_oid).fold(0_u64, |all, (_, hash)| all ^ *hash);
+        format!("{max_oid}:{hash:x}")
+    }
 }
 
 pub(super) struct Drift {
     settings: Arc<Settings>,
     catalog: Catalog,
     last: State,
+    fingerprint: watch::Sender<String>,
 }
 
 impl Drift {
     /// Reads the state that later checks compare with.
     pub(super) async fn new(settings: Arc<Settings>, catalog: Catalog) -> Result<Drift> {
-        let mut drift = Drift { settings, catalog, last: State::default() };
+        let mut drift =
+            Drift { settings, catalog, last: State::default(), fingerprint: watch::channel(String::new()).0 };
         drift.compare(drift.catalog.tables().await?).await?;
         Ok(drift)
+    }
+
+    /// The fingerprint of the last check.
+    pub(super) fn subscribe(&self) -> watch::Receiver<String> {
+        self.fingerprint.subscribe()
+    }
+
+    /// Warns if the tables have changed since `offset` was stored. Older offsets and Debezium's have no fingerprint.
+    pub(super) fn check_stored(&self, offset: &SourceOffset) {
+        let stored = offset.get(OFFSET_KEY).and_then(serde_json::Value::as_str).unwrap_or_default();
+        let max_oid = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok());
+        if max_oid.is_some_and(|max_oid| self.last.fingerprint(max_oid) != stored) {
+            self.warn(
+                "database",
+                "the captured tables, their columns or partitions changed while the task was stopped",
+            );
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -69,7 +113,13 @@ impl Drift {
 
     async fn compare(&mut self, tables: Vec<Listed>) -> Result<()> {
         let captured: HashSet<u32> = publication::captured(&tables, &self.settings)?.iter().map(|it| it.oid).collect();
-        let mut next = State { tables: tables.into_iter().map(|it| (it.oid, it)).collect(), ..State::default() };
+        let mut next = State::default();
+        for table in tables {
+            for oid in table.ancestors.iter().chain([&table.oid]).filter(|oid| captured.contains(*oid)) {
+                next.add_to_hash(*oid, &format!("{} {}", table.oid, table.id()));
+            }
+            next.tables.insert(table.oid, table);
+        }
         for (oid, old) in &self.last.tables {
             let new = next.tables.get(oid);
             let ancestors = new.map_or(&[][..], |new| &new.ancestors);
@@ -101,12 +151,15 @@ impl Drift {
             if let (Some(change), Some(table)) = (change, self.last.tables.get(&id.0)) {
                 self.warn(&format!("{}.{}", table.id(), column.0), change);
             }
+            next.add_to_hash(id.0, &format!("{} {} {}", id.1, column.0, column.1));
             next.columns.insert(id, column);
         }
         // Dropped columns stay known. A table has at most 1,600 column numbers.
         for (id, column) in self.last.columns.drain().filter(|(id, _)| next.tables.contains_key(&id.0)) {
             next.columns.entry(id).or_insert(column);
         }
+        let fingerprint = next.fingerprint(next.hashes.keys().copied().max().unwrap_or(0));
+        self.fingerprint.send_if_modified(|old| std::mem::replace(old, fingerprint.clone()) != fingerprint);
         self.last = next;
         Ok(())
     }

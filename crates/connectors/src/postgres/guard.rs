@@ -1,6 +1,7 @@
 //! An event trigger that gives a replica identity to a published table that DDL has left without one.
 //!
 //! PostgreSQL would reject the next update of such a table. Only a trigger in the DDL's transaction acts early enough.
+//! It is opt-in, because only a superuser can restore a dump that has it, and it blocks `DROP ROLE` of its owner.
 
 use connect_api::Result;
 use md5::{Digest, Md5};
@@ -18,7 +19,8 @@ pub(super) fn name(publication: &str) -> String {
 }
 
 /// Creates or drops the trigger as configured. Call this before the publication is created.
-pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<()> {
+/// Returns the name of the trigger if it exists afterwards.
+pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<Option<String>> {
     let name = name(settings.publication());
     let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
     let exists = !catalog.query("SELECT FROM pg_event_trigger WHERE evtname = $1", &[&name]).await?.is_empty();
@@ -35,11 +37,13 @@ pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publica
                  EXECUTE FUNCTION {name}.keep_replica_identity()",
             literal(&include_str!("guard.sql").replace(":publication", &literal(settings.publication()))),
         ),
-        _ => return Ok(()),
+        _ => return Ok(exists.then_some(name)),
     };
-    match catalog.execute(&sql).await {
+    let outcome = catalog.execute(&sql).await;
+    match &outcome {
         Ok(()) => tracing::info!(name, "{} the event trigger of `{KEY}`", if exists { "dropped" } else { "created" }),
         Err(error) => settings.config.warnings().warn(KEY, format_args!("cannot change the event trigger: {error}")),
     }
-    Ok(())
+    let is_installed = if outcome.is_ok() { !exists } else { exists };
+    Ok(is_installed.then_some(name))
 }

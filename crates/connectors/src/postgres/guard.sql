@@ -6,6 +6,9 @@ DECLARE
     t record;
     wanted text;
 BEGIN
+    IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = :publication) THEN
+        RETURN;
+    END IF;
     provisional := coalesce(nullif(current_setting('vltava.provisional', true), ''), '{}');
     changed := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass);
     IF tg_tag = 'DROP INDEX' THEN

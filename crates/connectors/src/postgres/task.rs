@@ -51,10 +51,15 @@ impl PostgresTask {
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
         let mut background = JoinSet::new();
-        let capture =
+        let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
         if has_slot {
-            background.spawn(Drift::new(settings.clone(), catalog.clone()).await?.run());
+            let drift = Drift::new(settings.clone(), catalog.clone()).await?;
+            if let Some(previous) = host.offset(&offset::partition(settings.prefix())).await? {
+                drift.check_stored(&previous);
+            }
+            capture.fingerprint = Some(drift.subscribe());
+            background.spawn(drift.run());
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
         }
         background.spawn(capture.run(start));

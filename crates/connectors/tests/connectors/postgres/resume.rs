@@ -228,3 +228,17 @@ async fn memory_stays_flat_through_a_large_table_and_transaction() {
     println!("peak memory: {before} KB before, {} KB after", peak_kb());
     assert!(peak_kb() - before < 64 * 1024, "the peak grew from {before} to {} KB", peak_kb());
 }
+
+#[tokio::test]
+async fn ddl_while_the_task_is_stopped_is_reported() {
+    let Some(mut fixture) = Fixture::new(TABLE, &[]).await else { return };
+    fixture.stream().await;
+    for (ddl, is_reported) in
+        [("CREATE TABLE u (id int PRIMARY KEY)", false), ("ALTER TABLE t ADD n int DEFAULT 1", true)]
+    {
+        fixture.task = None;
+        fixture.db.execute(ddl).await;
+        fixture.start().await.unwrap();
+        assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{ddl}");
+    }
+}
