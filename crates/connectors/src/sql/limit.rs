@@ -14,6 +14,10 @@ pub(super) enum Limit {
     Fraction(usize),
     /// How many of an interval's hours, minutes and seconds are kept.
     ClockFields(usize),
+    /// An interval that keeps only years (1), or years and months (2).
+    DateFields(usize),
+    /// The scale of `money`, which `lc_monetary` decides.
+    Money(i32),
 }
 
 impl Limit {
@@ -22,6 +26,10 @@ impl Limit {
         match value {
             Value::Null => false,
             Value::Array(items) => items.iter().any(|item| self.changes(item)),
+            // The text may be an array in PostgreSQL's syntax.
+            Value::String(text) if !matches!(self, Limit::Characters(_) | Limit::Bytes(_)) => {
+                text.split(['{', '}', '"', ',']).any(|item| self.changes_text(item))
+            }
             Value::String(text) => self.changes_text(text),
             _ => self.changes_text(&value.to_string()),
         }
@@ -34,6 +42,12 @@ impl Limit {
             Limit::Bytes(1) if text.len() == 4 && text.starts_with('\\') => false,
             Limit::Bytes(kept) => text.len() > kept,
             Limit::Fraction(kept) => digits::fraction(text) > kept,
+            Limit::Money(kept) => digits::scale(text) > Some(i64::from(kept)),
+            Limit::DateFields(kept) => {
+                let date = text.split('T').next().unwrap_or_default();
+                let end = ["year", "Y", "mon", "M"].into_iter().take(2 * kept).filter_map(|unit| date.find(unit)).max();
+                text.bytes().skip(end.unwrap_or(0)).any(|digit| matches!(digit, b'1'..=b'9'))
+            }
             Limit::ClockFields(kept) => {
                 let clock = text.rsplit(['T', ' ']).next().filter(|_| text.contains(['T', ':'])).unwrap_or_default();
                 let mut dropped = clock.split([':', 'H', 'M']).skip(kept).flat_map(str::bytes);

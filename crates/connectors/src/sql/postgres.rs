@@ -120,6 +120,12 @@ impl Database for Postgres {
                 (column.nullable, column.is_key) = (!row.get::<_, bool>(1), row.get(2));
             }
         }
+        for column in &mut columns {
+            if let Some(Limit::Money(scale)) = &mut column.limit {
+                let row = self.client.query_typed_one("SELECT scale(1::money::numeric)", &[]).await;
+                *scale = row.and_then(|row| row.try_get::<_, i32>(0)).map_err(|error| self.error(&error))?;
+            }
+        }
         Ok(Some(columns))
     }
 }
@@ -164,11 +170,13 @@ fn limit(column_type: &Type, modifier: i32) -> Option<Limit> {
         (&Type::VARCHAR, _) => size?.checked_sub(4).map(Limit::Characters),
         (&Type::NAME, _) => Some(Limit::Bytes(63)),
         (&Type::CHAR, _) => Some(Limit::Bytes(1)),
-        // This is the scale in most values of `lc_monetary`.
-        (&Type::MONEY, _) => Some(Limit::Fraction(2)),
+        // `table` replaces the scale by the server's.
+        (&Type::MONEY, _) => Some(Limit::Money(2)),
         (&Type::TIMETZ, _) => Some(Limit::Fraction(size.unwrap_or(6))),
         // Bits 26 to 28 of the modifier stand for hours, minutes and seconds. Its lower half is the precision.
         (&Type::INTERVAL, _) => Some(match (modifier >> 26) & 7 {
+            // Bits 19 and 17 stand for days and months.
+            0 if modifier & (1 << 19) == 0 => Limit::DateFields(1 + usize::from(modifier & (1 << 17) != 0)),
             0 => Limit::ClockFields(0),
             1 => Limit::ClockFields(1),
             2 | 3 => Limit::ClockFields(2),

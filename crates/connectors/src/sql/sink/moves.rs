@@ -5,12 +5,16 @@
 
 use std::collections::HashMap;
 
-use connect_api::{Record, SinkRecord, TopicPartition, Value};
+use connect_api::{CommittedOffset, Record, SinkOffsets, SinkRecord, TopicPartition, Value};
+
+use super::statement::{OldRow, Operation};
 
 const NEW_KEY: &str = "__debezium.newkey";
 const OLD_KEY: &str = "__debezium.oldkey";
 /// A delete and its tombstone.
 const MAX_DELETES: usize = 2;
+/// The metadata of a committed offset after which the database may have applied moves already.
+pub(super) const IN_DOUBT: &str = "vltava:key-updates-in-doubt";
 
 /// Positions in a batch.
 #[derive(Default)]
@@ -42,6 +46,21 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     moves.waiting = open.into_values().flatten().collect();
     moves.waiting.sort_unstable();
     moves
+}
+
+/// The first offset of each partition in which the batch moves a TOAST value, marked [`IN_DOUBT`].
+pub(super) fn marks(records: &[&SinkRecord], operations: &[Operation]) -> SinkOffsets {
+    let mut marks = SinkOffsets::new();
+    for operation in operations.iter().filter(|it| !it.is_complete && matches!(it.old_row, OldRow::Key(_))) {
+        let origin = &records[operation.index].origin;
+        marks.entry(origin.partition.clone()).or_insert_with(|| {
+            let first = records.iter().find(|it| it.origin.partition == origin.partition);
+            let mut mark = CommittedOffset::new(first.map_or(origin.offset, |it| it.origin.offset));
+            mark.metadata.push_str(IN_DOUBT);
+            mark
+        });
+    }
+    marks
 }
 
 fn is_same_update(delete: &Record, create: &Record, old_key: &Value) -> bool {

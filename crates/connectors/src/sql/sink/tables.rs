@@ -166,7 +166,8 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         }
         let parameter = converter.parameter(field.schema, &field.value, kind);
         let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
-        let limited = if matches!(kind, Kind::Array(_)) { &*field.value } else { &parameter };
+        let limited =
+            if matches!(kind, Kind::Array(item) if **item != Kind::Interval) { &*field.value } else { &parameter };
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);

@@ -44,6 +44,15 @@ struct Session {
 
 #[async_trait]
 impl SinkTask for SqlSinkTask {
+    async fn open(&mut self, partitions: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        for (partition, committed) in partitions {
+            if let Some(mark) = committed.as_ref().filter(|it| it.metadata == moves::IN_DOUBT) {
+                self.warn_of_replay(partition, mark);
+            }
+        }
+        Ok(())
+    }
+
     async fn put(&mut self, batch: &[SinkRecord]) -> Result<()> {
         let records: Vec<&SinkRecord> = self.waiting.iter().map(|(record, _)| record).chain(batch).collect();
         if records.is_empty() {
@@ -75,7 +84,19 @@ impl SinkTask for SqlSinkTask {
         for (index, error) in rejected {
             self.context.host.reject(records[index], error).await?;
         }
-        session.run("COMMIT").await.map_err(|error| match error.kind {
+        // The marks stay until the next offset commit, so a task that starts after a crash in between finds them.
+        let marks = moves::marks(&records, &operations);
+        if !marks.is_empty() {
+            self.context.host.commit(marks.clone()).await?;
+        }
+        let outcome = session.run("COMMIT").await;
+        if outcome.is_err() {
+            // The database may have committed before the connection broke.
+            for (partition, mark) in &marks {
+                self.warn_of_replay(partition, mark);
+            }
+        }
+        outcome.map_err(|error| match error.kind {
             ErrorKind::Data => Error::failed(error),
             _ => error,
         })?;
@@ -117,6 +138,15 @@ impl SinkTask for SqlSinkTask {
 impl SqlSinkTask {
     pub(super) fn new(context: TaskContext, settings: Settings) -> SqlSinkTask {
         SqlSinkTask { context, settings, session: None, skipped: 0, owners: Owners::default(), waiting: Vec::new() }
+    }
+
+    fn warn_of_replay(&self, partition: &TopicPartition, mark: &CommittedOffset) {
+        let message = format!(
+            "the key updates in the batch from offset {} may be applied twice, which can give a row another row's \
+             TOAST value; compare these rows with the source, and set REPLICA IDENTITY FULL there",
+            mark.offset
+        );
+        self.settings.warnings.warn(&format!("{}-{} (replayed)", partition.topic, partition.partition), message);
     }
 
     /// Reports the records of a committed batch that changed nothing, or whose rows lack a value.

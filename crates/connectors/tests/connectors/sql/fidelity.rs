@@ -50,6 +50,26 @@ async fn update_mode_moves_a_row_when_only_its_key_is_set() {
 }
 
 #[tokio::test]
+async fn crash_before_the_offset_commit_of_a_key_update_is_reported() {
+    for crashes in [false, true] {
+        let mut database = Database::sqlite();
+        database.execute(TOASTED).await;
+        let ((host, mut task), mut batch) = (start(&database, &UPSERT).await, key_update());
+        if crashes {
+            // After a rejected record, the task leaves the offset commit to the worker, which this test omits.
+            batch.push(record("t", 3, plain("null"), plain(r#"{"big":"no key"}"#)));
+        }
+        task.put(&batch).await.unwrap();
+        let partition = TopicPartition::new("t", 0);
+        let committed = host.stored().committed[&partition].clone();
+        assert_eq!(committed.offset, if crashes { 0 } else { 3 });
+        let (host, mut task) = start(&database, &UPSERT).await;
+        task.open(&[(partition, Some(committed))]).await.unwrap();
+        assert_eq!(host.warnings().messages().contains_key("t-0 (replayed)"), crashes);
+    }
+}
+
+#[tokio::test]
 async fn toast_value_without_an_old_row_is_reported() {
     let mut database = Database::sqlite();
     database.execute(TOASTED).await;
@@ -96,6 +116,10 @@ async fn rounded_values_are_reported() {
         ("FLOAT8", "9007199254740992", "9007199254740993"),
         ("TIMESTAMP(3)", r#""2024-01-01T00:00:00.1230Z""#, r#""2024-01-01T00:00:00.1234Z""#),
         ("TIME", "1000", "1001"),
+        ("MONEY[]", "[1.25,2]", "[2,0.00001]"),
+        ("INTERVAL(2)[]", "[10000000]", "[10000000,11000000]"),
+        ("INTERVAL YEAR", r#""P1Y0M0DT0H0M0S""#, r#""P1Y2M0DT0H0M0S""#),
+        ("INTERVAL MONTH", r#""1 year 2 mons""#, r#""P1Y2M3DT0H0M0S""#),
         ("DATE", "86400000000000", "86401000000000"),
         ("DECIMAL", r#""0.10""#, r#""0.10000000000000000001""#),
     ];
