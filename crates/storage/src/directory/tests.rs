@@ -331,7 +331,7 @@ fn truncation_lowers_the_recovery_point_of_a_log_that_restarted_at_a_higher_offs
 
 #[test]
 fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
-    for corrupt in 0..5 {
+    for (corrupt, in_length) in (0..5).flat_map(|batch| [(batch, false), (batch, true)]) {
         let disk = formatted();
         let directory = open(&disk, "c", 1).unwrap();
         directory.load(&|_| Arc::default(), 1).unwrap();
@@ -341,7 +341,8 @@ fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
         let segment = Path::new("/d/t-0/00000000000000000000.log");
         let mut bytes = disk.read(segment).unwrap();
         let end = bytes.len() / 5 * (corrupt + 1);
-        bytes[end - 2] ^= 1;
+        let at = if in_length { end - bytes.len() / 5 + 11 } else { end - 2 };
+        bytes[at] ^= 0x80;
         disk.write_durably(segment, &bytes).unwrap();
 
         let directory = open(&disk, "c", 1).unwrap();

@@ -145,7 +145,7 @@ impl BatchFile {
         Ok(Found::Damage(Damage { position, reason }))
     }
 
-    fn find_intact(&self, from: u64) -> io::Result<Option<u64>> {
+    pub(crate) fn find_intact(&self, from: u64) -> io::Result<Option<u64>> {
         let mut window = vec![0; SEARCH_WINDOW];
         let mut begin = from;
         while begin < self.length {

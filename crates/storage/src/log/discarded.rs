@@ -39,13 +39,17 @@ pub(super) fn intact_batches(
     let mut file = BatchFile::open(&home.disk, &home.file(&segment.name(names::LOG))).map_err(failed)?;
     file.seek(position);
     let (mut first, mut end) = (None, (0, 0));
-    while let Some(found) = file.next_found().map_err(failed)? {
-        if let Found::Batch { bytes, position, .. } = found
+    while let (position, Some(found)) = (file.position(), file.next_found().map_err(failed)?) {
+        if let Found::Batch { bytes, .. } = found
             && let Ok(batch) = BatchView::parse_stored(&bytes)
             && batch.crc_is_valid()
         {
             first.get_or_insert((batch.base_offset(), position));
             end = (batch.next_offset(), position + bytes.len() as u64);
+        } else {
+            // The length of a corrupt batch may be wrong too.
+            let Some(next) = file.find_intact(position + 1).map_err(failed)? else { break };
+            file.seek(next);
         }
     }
     let Some((offset, position)) = first else { return Ok(None) };
