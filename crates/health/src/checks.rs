@@ -172,7 +172,8 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId]) -> (String, Str
             "a replica that is corrupt, lacks segments, is on a failed or replaced disk, or diverges from the others"
                 .to_owned(),
             "read the brokers' logs, repair the replica or mount its old disk, and restart its broker; to accept \
-             removed segments, delete vltava-missing-segments in its log directory first"
+             a log as it is, first delete vltava-missing-segments and vltava-replaced-logs in its log directory; if \
+             `vltava log dump` shows diverging logs, stop the brokers with the wrong one before an election"
                 .to_owned(),
         ),
         _ => (named("broker", down), format!("start {}", named("broker", down))),

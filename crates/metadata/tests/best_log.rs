@@ -118,3 +118,14 @@ fn one_intact_log_does_not_outweigh_an_unreadable_one() {
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
 }
+
+#[test]
+fn a_partial_copy_takes_part_only_in_an_unclean_election() {
+    for (is_unclean, leader) in [("false", -1), ("true", 1)] {
+        let mut cluster = after_outage();
+        cluster.set_config(ConfigResource::topic("t"), "unclean.leader.election.enable", Some(is_unclean)).unwrap();
+        report(&mut cluster, 1, Completeness::Partial, [0, 0, 7, 7], &[]);
+        (2..=3).for_each(|broker| report(&mut cluster, broker, Doubtful, [-1, 0, 0, 0], &[]));
+        assert_eq!(cluster.partition("t", 0).leader, leader);
+    }
+}

@@ -6,8 +6,13 @@ use wire::{BrokerHeartbeatRequest, LogReportData, Message};
 
 const TAG: u32 = 10_010;
 /// In the order of their codes.
-const COMPLETENESS: [Completeness; 4] =
-    [Completeness::Unreadable, Completeness::Doubtful, Completeness::Intact, Completeness::Complete];
+const COMPLETENESS: [Completeness; 5] = [
+    Completeness::Unreadable,
+    Completeness::Doubtful,
+    Completeness::Intact,
+    Completeness::Complete,
+    Completeness::Partial,
+];
 
 pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
     let logs = report.logs.iter().map(|(&(topic_id, partition), log)| Log {

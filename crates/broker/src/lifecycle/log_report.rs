@@ -60,16 +60,14 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(without_log(Completeness::Unreadable));
     }
     let position = replica.position(leader_epoch);
-    // The leader was lost before this replica had fetched all that its old log holds.
+    // The leader was lost before this replica had fetched any of its old log's records.
     if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number)
-        && (last_epoch, end_offset) > (position.last_fetched_epoch, position.fetch_offset)
+        && position.fetch_offset == 0
         && !is_electable(registration, node.id)
     {
         return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
     }
-    if directories.replaced.may_exceed(&topic.name, number, position.fetch_offset) {
-        return Some(without_log(Completeness::Unreadable));
-    }
+    let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
     // The start matters only if the epoch has no committed record, and looking it up can read a file.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
         true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),
@@ -82,6 +80,6 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         high_watermark: replica.high_watermark(),
         start_offset: position.log_start,
         end_offset: position.fetch_offset,
-        completeness,
+        completeness: if is_partial { Completeness::Partial } else { completeness },
     })
 }

@@ -43,6 +43,8 @@ pub enum Completeness {
     Intact,
     /// Its process has run ever since, or was shut down cleanly.
     Complete,
+    /// It is being fetched again, and the corrupt log that it replaces may hold more.
+    Partial,
 }
 
 /// The log of one replica of a partition without a leader.
@@ -164,10 +166,12 @@ impl<'c> Comparison<'c> {
         reports: &'c Reports,
         key: (Uuid, i32),
         min_in_sync: usize,
+        election: Election,
     ) -> Comparison<'c> {
         let mut comparison =
             Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false, min_in_sync };
         let partition = candidates.partition;
+        let is_unclean = matches!(election, Election::Unclean | Election::Forced);
         let mut unreadable = Vec::new();
         for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
             // A broker that departs in this change may be registering a new process.
@@ -176,6 +180,9 @@ impl<'c> Comparison<'c> {
             });
             let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &report.covered[..])));
             match reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch) {
+                Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
+                    comparison.unknown.push(broker)
+                }
                 Some((log, covered)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
                     let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];

@@ -138,8 +138,13 @@ impl<'d> PartitionChange<'d> {
         };
         let has_live_isr = self.partition.has_leader() && !self.isr.is_empty();
         let elected = if !has_live_isr && are_compared(self.image, &self.replicas) {
-            let comparison =
-                Comparison::new(&candidates, self.reports, (self.topic.id, self.number), self.min_in_sync_replicas);
+            let comparison = Comparison::new(
+                &candidates,
+                self.reports,
+                (self.topic.id, self.number),
+                self.min_in_sync_replicas,
+                self.election,
+            );
             let elected = comparison.elect(self.election);
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
