@@ -104,7 +104,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
     pipeline.postgres.sql(work.copy, pipeline.copy)
     pipeline.sql(work.before)
     pipeline.capture({**converters, **MODES[mode], "include.unknown.datatypes": True,
-                      "publish.via.partition.root": True, "replica.identity.guard": "auto"})
+                      "publish.via.partition.root": True})
     pipeline.sql(work.after)
     # Small batches separate the records of some key updates.
     pipeline.write_copy(list(tables), {**converters, "consumer.override.max.poll.records": 7})
@@ -128,7 +128,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
 
 def later_tables_stay_writable(pipeline: Pipeline) -> None:
     pipeline.sql(f"CREATE ROLE {pipeline.source}; GRANT ALL ON SCHEMA public TO {pipeline.source}")
-    pipeline.capture({"replica.identity.guard": "auto"})
+    pipeline.capture({})
     pipeline.wait_for_status("vltava_guard_")
     virtual = "VIRTUAL" if pipeline.version >= 18 else "STORED"
     cases = [

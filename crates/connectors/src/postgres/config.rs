@@ -119,10 +119,11 @@ fn replication_keys() -> Vec<Key> {
         text("replica.identity.autoset.values", "Tables to give a full replica identity, as `SCHEMA.TABLE:FULL,…`."),
         choice(
             super::guard::KEY,
-            &["never", "auto", "always"],
+            &["auto", "always", "never"],
             "Whether an event trigger gives a replica identity to published tables that DDL leaves without one. \
-             With `auto`, a superuser creates it together with the publication.",
-        ),
+             With `auto`, a superuser creates it together with a publication for all tables.",
+        )
+        .default_under(super::CLASS, "never"),
         flag("publish.via.partition.root", "false", "Creates a publication that reports partitions as their root."),
         choice(
             "snapshot.mode",

@@ -1,7 +1,8 @@
 //! An event trigger that gives a replica identity to a published table that DDL has left without one.
 //!
 //! PostgreSQL would reject the next update of such a table. Only a trigger in the DDL's transaction acts early enough.
-//! It is opt-in, because only a superuser can restore a dump that has it, and it blocks `DROP ROLE` of its owner.
+//! Only a superuser can restore a dump that has it, so by default it comes only with a publication for all tables, which
+//! needs one too.
 
 use connect_api::Result;
 use md5::{Digest, Md5};
@@ -25,10 +26,11 @@ pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publica
     let is_superuser: bool = catalog.value("SELECT current_setting('is_superuser')::bool").await?;
     let exists = !catalog.query("SELECT FROM pg_event_trigger WHERE evtname = $1", &[&name]).await?.is_empty();
     let mode = settings.config.text(KEY);
+    let has_all_tables = settings.config.text(super::publication::MODE) == "all_tables";
     let sql = match exists {
         true if mode == "never" => format!("DROP SCHEMA {name} CASCADE"),
         // The function runs as every user, so it must not go into an existing schema that someone else may own.
-        false if mode == "always" || mode == "auto" && is_new_publication && is_superuser => format!(
+        false if mode == "always" || mode == "auto" && is_new_publication && has_all_tables && is_superuser => format!(
             "CREATE SCHEMA {name};
              CREATE FUNCTION {name}.keep_replica_identity() RETURNS event_trigger LANGUAGE plpgsql
                  SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET jit = off AS {};

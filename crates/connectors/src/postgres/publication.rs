@@ -8,7 +8,7 @@ use super::catalog::{Catalog, Listed, get};
 use super::config::Settings;
 use super::connection::identifier;
 
-const MODE: &str = "publication.autocreate.mode";
+pub(super) const MODE: &str = "publication.autocreate.mode";
 /// The most tables that a message names.
 const MAX_NAMED_TABLES: usize = 20;
 
