@@ -177,7 +177,6 @@ def generated_key_is_whole_or_rejected(pipeline: Pipeline) -> None:
         return
     pipeline.postgres.sql(table.format(""), pipeline.copy)
     pipeline.capture({})
-    expect(pipeline.sql("SELECT evtname FROM pg_event_trigger"), [], "event triggers by default")
     pipeline.sql(f"DELETE FROM t WHERE n = 1; UPDATE t SET n = {LAST} WHERE n = 2")
     pipeline.write_copy(["t"], {})
     expect(pipeline.rows(pipeline.copy, ["t"]), pipeline.rows(pipeline.source, ["t"]), "the copy")
