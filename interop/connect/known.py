@@ -22,6 +22,9 @@ REST = [
     # Keys that have no meaning for Vltava, and Vltava's additional keys.
     rf"{PLUGINS}/([^/]*\.plugin\.version|converter\.type): .* != {ABSENT}",
     rf"{PLUGINS}/(max\.line\.bytes|errors\.deadletterqueue\.[^/]+): {ABSENT}",
+    rf"rest GET \S+Flatten\S+:  @/body/replace\.null\.with\.default: {ABSENT}",
+    # Vltava names the keys that have no effect.
+    rf"rest (PUT|PATCH) [^@]*@/body/warnings: {ABSENT}",
     # Validation finds more errors, and reports each for one key.
     rf"rest PUT \S+/validate: topic creation @/body/0: {ABSENT}",
     r"rest PUT \S+/validate: (no topics|topics and a pattern) @/body/1:",
@@ -48,6 +51,8 @@ DATA = [
     # Apache reads invalid or mistyped JSON as some other value.
     (r'read [a-z ]*json \w+: (text (true story|\{"a":1\} x|\{"a":\{"b":\[1\.5]}}|12345678901234567890)'
      r"|envelope of a (wrong type|large int8)) @"),
+    # Vltava keeps a number beyond the range of a double. Only this comparison reads it as infinite.
+    r'read plain json \w+: text 1e400 @/\w+: "Infinity" != Infinity',
     # Apache's guesses for these headers lose data or have an incomplete schema. Envelopes are maps of mixed types.
     (r'read simple header: (envelope.*|binary [hiqfd]|text (0\.1234567890123|1,2|2024-02-30|\[]|\[1,"a"]|\[null,1]|\{}'
      r'|\{"a":1,"b":"x"}|\{"a":1} x)) @'),
