@@ -45,7 +45,7 @@ pub fn order(
 }
 
 /// Creates a topic with these replicas for each partition, and waits until it can be read. `connection` must go to the
-/// first replica of all partitions, which becomes their leader.
+/// first replica of the first partition, which becomes its leader.
 pub fn create_placed(
     connection: &mut Connection,
     name: &str,
@@ -58,7 +58,9 @@ pub fn create_placed(
         ..Default::default()
     });
     submit(connection, create_topics_request::Topic { assignments: assignments.collect(), ..topic(name, settings) })?;
-    await_leaders(connection, name, placement.len() as i32)
+    // The connection's broker leads the first partition, and cannot serve those of other leaders.
+    let led = placement.iter().take_while(|it| it.as_ref().first() == placement[0].as_ref().first());
+    await_leaders(connection, name, led.count() as i32)
 }
 
 fn topic(name: &str, settings: &[(&str, &str)]) -> create_topics_request::Topic {
