@@ -214,7 +214,19 @@ impl Reader {
     }
 
     /// The tagged fields of a struct: `known` reads the value of a tag that it knows and says so; the others are kept.
+    #[inline]
     pub fn tagged_fields(
+        &mut self,
+        known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
+    ) -> Result<UnknownTags, DecodeError> {
+        if self.flexible && self.position < self.end && self.bytes[self.position] == 0 {
+            self.position += 1;
+            return Ok(UnknownTags::default());
+        }
+        self.present_tags(known)
+    }
+
+    fn present_tags(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, DecodeError>,
     ) -> Result<UnknownTags, DecodeError> {

@@ -80,8 +80,13 @@ impl Writer {
     }
 
     /// An unsigned integer in as few bytes as it needs, seven bits each.
+    #[inline]
     pub fn unsigned_varint(&mut self, value: u32) {
-        self.unsigned_varlong(value.into());
+        if value < 0x80 {
+            self.raw(&[value as u8]);
+        } else {
+            self.unsigned_varlong(value.into());
+        }
     }
 
     /// An unsigned integer in as few bytes as it needs.
@@ -177,12 +182,21 @@ impl Writer {
 
     /// The tagged fields of a struct in the order of their numbers: `known` must be in that order, the unknown ones are put in
     /// between.
+    #[inline(always)]
     pub fn tagged_fields(
         &mut self,
         version: i16,
         known: &[KnownTag<'_>],
         unknown: &UnknownTags,
     ) -> Result<(), EncodeError> {
+        if self.flexible && unknown.as_slice().is_empty() && known.iter().all(|(_, present, _)| !present) {
+            self.raw(&[0]);
+            return Ok(());
+        }
+        self.present_tags(version, known, unknown)
+    }
+
+    fn present_tags(&mut self, version: i16, known: &[KnownTag<'_>], unknown: &UnknownTags) -> Result<(), EncodeError> {
         let mut unknown = unknown.as_slice();
         if !self.flexible {
             return if unknown.is_empty() { Ok(()) } else { Err(EncodeError::TagsAbsent(version)) };

@@ -9,6 +9,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Weak;
 
 use foldhash::HashMap;
+use tokio::time::Instant;
 use types::{ErrorCode, Offset, Str};
 use wire::FetchRequest;
 
@@ -62,6 +63,8 @@ pub(crate) struct ConsumerTopic {
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerPartitions {
     pub(crate) waiter: Waiter,
+    /// The next fetch does not read before this moment.
+    pub(crate) next_read: Option<Instant>,
     /// The connection whose permissions are in `topics`.
     pub(crate) authorized_for: u64,
     pub(crate) topics: BTreeMap<u32, ConsumerTopic>,

@@ -13,8 +13,8 @@ pub(crate) use consumer::{Access, ConsumerPartitions, ConsumerTopic, Offsets, Sl
 pub(crate) use replica::{ReplicaSession, Slot};
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use observe::{Counter, Page};
@@ -78,6 +78,14 @@ impl Wanted {
 /// A consumer's state, in a session or with its connection.
 pub(crate) type SharedConsumer = Arc<Mutex<Consumer>>;
 
+/// What a connection keeps from its last Fetch.
+#[derive(Debug, Default)]
+pub(crate) struct KeptConsumer {
+    pub(crate) without_session: Option<SharedConsumer>,
+    /// Spares the next request the lock of the session table.
+    session: Weak<Entry>,
+}
+
 /// The state of one consumer.
 #[derive(Debug, Default)]
 pub(crate) struct Consumer {
@@ -135,7 +143,7 @@ impl Drop for Consumer {
 pub(crate) struct FetchSessions {
     slots: usize,
     random: Random,
-    sessions: Mutex<HashMap<i32, Entry>>,
+    sessions: Mutex<HashMap<i32, Arc<Entry>>>,
     in_sessions: Arc<Limit>,
     in_connections: Arc<Limit>,
     evictions: Counter,
@@ -143,10 +151,11 @@ pub(crate) struct FetchSessions {
 
 #[derive(Debug)]
 struct Entry {
+    id: i32,
     consumer: SharedConsumer,
     size: usize,
     begun: Duration,
-    used: Duration,
+    used: Mutex<Duration>,
 }
 
 impl FetchSessions {
@@ -183,14 +192,15 @@ impl FetchSessions {
         &self,
         request: &FetchRequest,
         version: i16,
-        kept: Option<SharedConsumer>,
+        kept: &mut KeptConsumer,
         now: Duration,
     ) -> Result<(SharedConsumer, Option<Vec<SlotKey>>), ErrorCode> {
+        let without_session = kept.without_session.take();
         if !matches!(request.session_epoch, -1 | 0) {
-            return self.update(request, version, now);
+            return self.update(request, version, kept, now);
         }
         self.end(request.session_id);
-        let shared = kept.unwrap_or_default();
+        let shared = without_session.unwrap_or_default();
         let mut consumer = shared.lock();
         (consumer.uses_ids, consumer.has_long_name) = (version >= TOPIC_IDS_SINCE, has_long_name(request));
         let named = consumer.partitions.replace(request, version);
@@ -202,12 +212,14 @@ impl FetchSessions {
         &self,
         request: &FetchRequest,
         version: i16,
+        kept: &mut KeptConsumer,
         now: Duration,
     ) -> Result<(SharedConsumer, Option<Vec<SlotKey>>), ErrorCode> {
         let shared = {
-            let mut sessions = self.sessions.lock();
-            let entry = sessions.get_mut(&request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-            entry.used = now;
+            let known = kept.session.upgrade().filter(|entry| entry.id == request.session_id);
+            let entry = known.or_else(|| self.sessions.lock().get(&request.session_id).cloned());
+            let entry = entry.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+            (*entry.used.lock(), kept.session) = (now, Arc::downgrade(&entry));
             entry.consumer.clone()
         };
         let mut consumer = shared.lock();
@@ -258,7 +270,8 @@ impl FetchSessions {
         let mut sessions = self.sessions.lock();
         while sessions.len() >= self.slots || !consumer.count_in(&self.in_sessions) {
             let is_old = |since: Duration| now.saturating_sub(since) > EVICTABLE_AFTER;
-            let idle = sessions.iter().filter(|(_, entry)| is_old(entry.used)).min_by_key(|(_, entry)| entry.used);
+            let idle = sessions.iter().filter(|(_, entry)| is_old(*entry.used.lock()));
+            let idle = idle.min_by_key(|(_, entry)| *entry.used.lock());
             // A place is worth more to a client with more partitions.
             let smaller = sessions.iter().filter(|(_, entry)| is_old(entry.begun) && entry.size < size);
             let smaller = smaller.min_by_key(|(_, entry)| entry.size).filter(|_| sessions.len() >= self.slots);
@@ -273,7 +286,7 @@ impl FetchSessions {
             }
         };
         consumer.next_epoch = 1;
-        sessions.insert(id, Entry { consumer: shared.clone(), size, begun: now, used: now });
+        sessions.insert(id, Arc::new(Entry { id, consumer: shared.clone(), size, begun: now, used: now.into() }));
         id
     }
 }
@@ -303,7 +316,7 @@ mod tests {
     }
 
     fn consumer(sessions: &FetchSessions, request: &FetchRequest) -> SharedConsumer {
-        sessions.apply(request, 12, None, Duration::ZERO).unwrap().0
+        sessions.apply(request, 12, &mut KeptConsumer::default(), Duration::ZERO).unwrap().0
     }
 
     fn begin(sessions: &FetchSessions, partitions: &[i32], now: Duration) -> i32 {
@@ -312,7 +325,21 @@ mod tests {
 
     /// The session's number of partitions afterwards.
     fn fetch(sessions: &FetchSessions, request: FetchRequest) -> Result<usize, ErrorCode> {
-        sessions.apply(&request, 12, None, LATE).map(|(consumer, _)| consumer.lock().partitions.len())
+        sessions
+            .apply(&request, 12, &mut KeptConsumer::default(), LATE)
+            .map(|(consumer, _)| consumer.lock().partitions.len())
+    }
+
+    #[test]
+    fn a_connection_finds_its_session_without_the_table_until_the_session_ends() {
+        let (sessions, mut kept) = (FetchSessions::new(10, 100, Random::seeded(1)), KeptConsumer::default());
+        let id = begin(&sessions, &[0], LATE);
+        let mut fetch = |epoch| sessions.apply(&request(id, epoch, &[], &[]), 12, &mut kept, LATE).map(drop);
+        assert_eq!(fetch(1), Ok(()));
+        let table = std::mem::take(&mut *sessions.sessions.lock());
+        assert_eq!(fetch(2), Ok(()));
+        drop(table);
+        assert_eq!(fetch(3), Err(ErrorCode::FetchSessionIdNotFound));
     }
 
     #[test]

@@ -2,12 +2,13 @@
 //!
 //! The fetch offset is the acknowledgement, so only one fetch is in flight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use observe::Seldom;
 use replication::{FetchSession, SessionFetch};
 use types::{ErrorCode, NodeId};
@@ -32,13 +33,14 @@ pub(super) struct Fetcher {
     parts: Arc<FetcherParts>,
     leader: NodeId,
     mailbox: Arc<Mailbox>,
-    partitions: BTreeMap<Key, Followed>,
+    partitions: HashMap<Key, Followed>,
     session: FetchSession<Key>,
     /// Partitions that the follower throttle keeps out of the session, and when they are checked again.
     throttled: BTreeSet<Key>,
     throttled_until: Duration,
     connection: Option<Connection>,
     max_silence: Duration,
+    alarm: Arc<tasks::Alarm>,
 }
 
 /// Why one partition of a response was not applied.
@@ -59,11 +61,12 @@ impl Fetcher {
             parts,
             leader,
             mailbox,
-            partitions: BTreeMap::new(),
+            partitions: HashMap::default(),
             session: FetchSession::default(),
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
             connection: None,
+            alarm: Arc::default(),
         }
     }
 
@@ -185,8 +188,9 @@ impl Fetcher {
         let (max_wait, socket_timeout) = (self.parts.options.max_wait, self.parts.options.socket_timeout);
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
         let (parts, leader, began) = (self.parts.clone(), self.leader, tasks::now());
+        let alarm = self.alarm.clone();
         let overdue = async {
-            tasks::sleep_until(began + max_wait + CHECK_AFTER.min(socket_timeout)).await;
+            alarm.at(began + max_wait + CHECK_AFTER.min(socket_timeout)).await;
             parts.detector.check(leader);
             tasks::sleep_until(began + max_wait + socket_timeout).await;
         };
@@ -316,19 +320,19 @@ impl Fetcher {
         fetched: &fetch_response::Partition,
     ) -> Result<usize, PartitionError> {
         let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
-        let (before, diverging) = (partition.position(*epoch), &fetched.diverging_epoch);
+        let diverging = &fetched.diverging_epoch;
         let records = match &fetched.records {
             Some(Records::Bytes(records)) => records,
             _ => &Bytes::new(),
         };
+        let must_leave = (diverging.epoch >= 0 || !records.is_empty()).then(|| partition.position(*epoch));
         if diverging.epoch >= 0 {
             let common = (diverging.epoch, diverging.end_offset);
             tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
         } else {
             partition.append_fetched(*epoch, directory, records, fetched)?;
         }
-        let must_move = diverging.epoch >= 0 || !records.is_empty();
-        if must_move && partition.position(*epoch) == before {
+        if must_leave.is_some_and(|before| partition.position(*epoch) == before) {
             Err(PartitionError::NoProgress)
         } else {
             Ok(records.len())
@@ -382,7 +386,7 @@ async fn has_new_partitions(mailbox: &Mailbox) {
 /// partitions whose fsync failed.
 async fn fsync_if_required(
     parts: &FetcherParts,
-    partitions: &BTreeMap<Key, Followed>,
+    partitions: &HashMap<Key, Followed>,
     fetch: &SessionFetch<Key>,
 ) -> Vec<Key> {
     let always = parts.durability == Durability::Synced && !types::canary::planted("follower-skips-fsync");

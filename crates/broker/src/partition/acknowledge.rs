@@ -44,7 +44,13 @@ impl Partition {
 
     /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.
     pub(crate) async fn committed(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
-        self.wait_until(deadline, || self.commit_state(term, end)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+        tasks::timeout_at(deadline, self.decided(term, end)).await;
+        self.commit_state(term, end).unwrap_or(Err(ErrorCode::RequestTimedOut))
+    }
+
+    /// Waits until the records of this term before `end` are committed, or no longer can be.
+    pub(crate) async fn decided(&self, term: Term, end: Offset) {
+        self.commits.wait(end, || self.commit_state(term, end).is_some()).await;
     }
 
     /// `None` while the records are not committed and still can be.

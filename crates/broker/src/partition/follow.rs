@@ -59,6 +59,9 @@ impl Partition {
         if (self.high_watermark(), self.log_start()) != before {
             self.context.activity.high_watermarks.raise();
             self.waiters.wake();
+            if canary::planted("wait-ignores-term") {
+                self.commits.wake_up_to(self.high_watermark());
+            }
         }
         appended?;
         self.note_fetched();

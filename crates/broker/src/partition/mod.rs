@@ -7,6 +7,7 @@
 
 mod acknowledge;
 mod activity;
+mod commit_waiters;
 mod durability;
 mod errors;
 mod follow;
@@ -77,6 +78,7 @@ pub(crate) struct Partition {
     placement: placement::Placement,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
+    commits: commit_waiters::CommitWaiters,
     syncing: durability::Syncing,
     sync_failed: AtomicBool,
     damaged: AtomicBool,
@@ -117,6 +119,7 @@ impl Partition {
             placement: placement::Placement::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
+            commits: commit_waiters::CommitWaiters::default(),
             syncing: durability::Syncing::default(),
             sync_failed: AtomicBool::new(false),
             damaged: AtomicBool::new(false),

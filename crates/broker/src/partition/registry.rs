@@ -1,10 +1,10 @@
 //! The partitions of this node, by topic name and by topic id.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use parking_lot::RwLock;
+use machine::SharedMap;
+use parking_lot::Mutex;
 use types::{Str, Uuid};
 
 use super::{Activity, Partition};
@@ -57,18 +57,18 @@ impl Topic {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Index {
-    by_name: HashMap<Arc<str>, Arc<Topic>, foldhash::fast::RandomState>,
-    by_id: HashMap<Uuid, Arc<Topic>, foldhash::fast::RandomState>,
-    /// The same topics in a repeatable order.
-    ordered: BTreeMap<Uuid, Arc<Topic>>,
+    by_name: SharedMap<Arc<str>, Arc<Topic>>,
+    by_id: SharedMap<Uuid, Arc<Topic>>,
 }
 
 /// All partitions of the node.
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
-    index: RwLock<Index>,
+    index: ArcSwap<Index>,
+    /// Held while the index is replaced. Requests read it without a lock.
+    changing: Mutex<()>,
     /// What belongs to topics that are gone, or never were here.
     elsewhere: TopicCounts,
     activity: Arc<Activity>,
@@ -85,15 +85,15 @@ impl Partitions {
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
-        self.index.read().by_name.get(name).cloned()
+        self.index.load().by_name.get(name).cloned()
     }
 
     pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
-        self.index.read().by_id.get(&id).cloned()
+        self.index.load().by_id.get(&id).cloned()
     }
 
     pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
-        self.index.read().ordered.values().cloned().collect()
+        self.index.load().by_id.values().cloned().collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
@@ -109,7 +109,7 @@ impl Partitions {
     pub(crate) fn counts_of_all(&self) -> TopicCounts {
         let all = TopicCounts::default();
         // A topic goes under the same lock: it counts here or elsewhere, and not in between.
-        let index = self.index.read();
+        let (_changing, index) = (self.changing.lock(), self.index.load());
         all.add(&self.elsewhere);
         index.by_id.values().for_each(|topic| all.add(&topic.counts));
         all
@@ -117,7 +117,7 @@ impl Partitions {
 
     /// Enters partitions of a topic, which is made when it is new.
     pub(crate) fn enter(&self, name: &Str, id: Uuid, partitions: Vec<Arc<Partition>>) {
-        let mut index = self.index.write();
+        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
         let topic = match index.by_id.get(&id) {
             Some(topic) => topic.clone(),
             None => {
@@ -125,7 +125,6 @@ impl Partitions {
                 let topic = Arc::new(Topic { name: name.as_str().into(), id, partitions, counts });
                 index.by_name.insert(topic.name.clone(), topic.clone());
                 index.by_id.insert(id, topic.clone());
-                index.ordered.insert(id, topic.clone());
                 topic
             }
         };
@@ -138,17 +137,18 @@ impl Partitions {
             all[place] = Some(partition);
         }
         topic.partitions.store(Arc::new(all));
+        self.index.store(Arc::new(index));
     }
 
     /// A topic is gone; its partitions, for whoever removes their files.
     pub(crate) fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
-        let mut index = self.index.write();
+        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
         let topic = index.by_id.remove(&id)?;
-        index.ordered.remove(&id);
         // A new topic may bear the name already.
         if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {
             index.by_name.remove(topic.name());
         }
+        self.index.store(Arc::new(index));
         self.elsewhere.add(&topic.counts);
         Some(topic)
     }

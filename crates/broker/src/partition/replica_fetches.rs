@@ -81,8 +81,12 @@ impl Subscribers {
             return;
         }
         for (session, slot) in &*self.sessions.lock() {
-            session.slots.lock().insert(*slot);
-            session.notify.notify_one();
+            let mut slots = session.slots.lock();
+            let is_first = slots.insert(*slot) && slots.len() == 1;
+            drop(slots);
+            if is_first {
+                session.notify.notify_one();
+            }
         }
     }
 }
@@ -105,6 +109,16 @@ impl Drop for Subscription {
 }
 
 impl Partition {
+    /// Does any follower fetch this partition from here?
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.replica_fetches.has_any.load(Ordering::Relaxed)
+    }
+
+    /// The log has grown.
+    pub(crate) fn wake_followers(&self) {
+        self.replica_fetches.mark();
+    }
+
     /// Marks this slot of a session whenever the log, the ISR or the role changes, and if wanted the high watermark.
     pub(crate) fn subscribe(
         self: Arc<Partition>,

@@ -109,6 +109,7 @@ impl Partition {
         };
         *role = Role::Follower { leader, epoch, last_term };
         drop((role, gate));
+        self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
         self.replica_fetches.mark();
         was_leader
@@ -137,7 +138,8 @@ impl Partition {
             self.waiters.wake();
         }
         drop(role);
-        if committed.is_some() {
+        if let Some(offset) = committed {
+            self.commits.wake_up_to(offset);
             self.context.activity.high_watermarks.raise();
             self.replica_fetches.mark_high_watermark();
         }
@@ -156,7 +158,7 @@ impl Partition {
         }
     }
 
-    /// The leader's log has grown, so followers can fetch and the high watermark may move.
+    /// The leader's log has grown, so the high watermark may move.
     pub(crate) fn log_has_grown(&self, readers: &Precedence) {
         self.log.record_end();
         let has_moved = match &mut *self.role.lock() {
@@ -165,12 +167,12 @@ impl Partition {
                 let has_moved = self.log.advance_high_watermark(leader.high_watermark());
                 if has_moved {
                     self.waiters.wake_first(readers);
+                    self.commits.wake_up_to(leader.high_watermark());
                 }
                 has_moved
             }
             Role::Follower { .. } => return,
         };
-        self.replica_fetches.mark();
         self.context.activity.lag.raise();
         if has_moved {
             self.context.activity.high_watermarks.raise();

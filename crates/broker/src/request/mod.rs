@@ -1,6 +1,7 @@
 //! What a handler is given: the request's `Context` and its connection's `Session`.
 
 mod charge;
+mod coalescer;
 mod forward;
 mod mutations;
 mod outcome;
@@ -8,6 +9,7 @@ mod peer;
 mod rejected_batches;
 mod session;
 
+pub(crate) use coalescer::InFlight;
 pub(crate) use forward::Forwarded;
 pub(crate) use mutations::Mutations;
 pub(crate) use outcome::Outcome;

@@ -13,14 +13,16 @@ use security::DecisionCache;
 use tokio::sync::Notify;
 use wire::describe_activity_response::Client;
 
+use super::coalescer::Coalescer;
 use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
 use crate::activity::{ClientUsage, Connected, Registration, shortened};
 use crate::authentication::{Authentication, Door};
-use crate::fetch_sessions::SharedConsumer;
+use crate::fetch_sessions::KeptConsumer;
 use crate::metrics::{Introduced, Software};
 use crate::node::Node;
 use crate::partition::{Partition, Precedence};
+use crate::tasks::Alarm;
 
 /// What the node remembers of a connection.
 #[derive(Debug)]
@@ -49,7 +51,9 @@ pub(crate) struct Session {
     /// The client may be in a wait that only a disconnect ends.
     may_hang: AtomicBool,
     peer: PeerState,
-    consumer: Mutex<Option<SharedConsumer>>,
+    consumer: Mutex<KeptConsumer>,
+    coalescer: Coalescer,
+    alarm: Alarm,
     rejected_batches: RejectedBatches,
     usage: ClientUsage,
     _registration: Registration,
@@ -87,6 +91,8 @@ impl Session {
             may_hang: AtomicBool::new(false),
             peer: PeerState::default(),
             consumer: Mutex::default(),
+            coalescer: Coalescer::default(),
+            alarm: Alarm::default(),
             rejected_batches: RejectedBatches::default(),
         })
     }
@@ -114,8 +120,16 @@ impl Session {
         &self.decisions
     }
 
-    /// The partitions of the last Fetch that had no session.
-    pub(crate) fn consumer(&self) -> &Mutex<Option<SharedConsumer>> {
+    pub(crate) fn coalescer(&self) -> &Coalescer {
+        &self.coalescer
+    }
+
+    /// The timer for requests that wait in the connection's task.
+    pub(crate) fn alarm(&self) -> &Alarm {
+        &self.alarm
+    }
+
+    pub(crate) fn consumer(&self) -> &Mutex<KeptConsumer> {
         &self.consumer
     }
 
@@ -207,6 +221,7 @@ impl Session {
         // Followers and consumers wake up after all writes, and so get them in one response.
         queued.iter().for_each(|partition| partition.write_log());
         queued.iter().for_each(|partition| partition.log_has_grown(&self.readers));
+        self.coalescer.written(queued.into_iter());
     }
 
     /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all

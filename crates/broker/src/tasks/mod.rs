@@ -3,11 +3,13 @@
 //! What partitions, coordinators and their handlers do beside their requests comes through here. What does not cannot be simulated, and
 //! panics there: no runtime runs.
 
+mod alarm;
 mod event_loop;
 mod group;
 mod isolated;
 mod watched;
 
+pub(crate) use alarm::Alarm;
 pub(crate) use event_loop::{Wakeup, spawn_loop};
 pub(crate) use group::Group;
 pub(crate) use isolated::run_isolated;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use security::Operation;
 use types::{ErrorCode, NO_NODE, Str};
@@ -15,6 +16,12 @@ use crate::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, 
 use crate::metrics::TopicCounts;
 use crate::partition::{Isolation, Partition, Read, ReadRequest};
 use crate::request::Context;
+
+/// A consumer that gets at least this much in a response is never delayed.
+const LARGE_RESPONSE: usize = 64 * 1024;
+/// The pause of a consumer without a session grows with each multiple of this many partitions, up to a factor.
+const PARTITIONS_PER_PAUSE: usize = 100;
+const MAX_PAUSE_FACTOR: usize = 4;
 
 /// What the partitions of one request share.
 pub(super) struct Reader<'c> {
@@ -135,6 +142,15 @@ impl Reader<'_> {
             true
         });
         pass
+    }
+
+    /// A consumer that has just drained a few records from several partitions will soon find a few more. A pause before
+    /// its next read makes the responses fewer and larger (`vltava.coalescing.ms`).
+    pub(super) fn pause_after(&self, pass: &Pass) -> Option<Duration> {
+        let has_several = pass.results.iter().filter(|it| it.1.length() > 0).nth(1).is_some();
+        let factor = self.named.as_ref().map_or(1, |it| it.len().div_ceil(PARTITIONS_PER_PAUSE).min(MAX_PAUSE_FACTOR));
+        (has_several && !pass.is_urgent && pass.bytes < LARGE_RESPONSE * factor)
+            .then(|| self.context.node.broker().coalescing * factor as u32)
     }
 
     fn visible_end(&self, offsets: Offsets) -> i64 {

@@ -65,8 +65,10 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     if !is_consumer && context.allows(Operation::ClusterAction, Resource::CLUSTER) {
         return Box::pin(replica_fetch::handle(context, request)).await;
     }
-    let (sessions, kept) = (&node.broker().fetch_sessions, context.session.consumer().lock().take());
-    let (consumer, named) = match sessions.apply(&request, context.version(), kept, node.clock.monotonic()) {
+    let sessions = &node.broker().fetch_sessions;
+    let applied =
+        sessions.apply(&request, context.version(), &mut context.session.consumer().lock(), node.clock.monotonic());
+    let (consumer, named) = match applied {
         Ok(applied) => applied,
         Err(code) => return top_error(code).into(),
     };
@@ -91,6 +93,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let respond = |partitions: &mut ConsumerPartitions, pass: Pass| {
         let quota = limited.as_ref().map(|client| node.quotas.fetched(client, pass.bytes, node.clock.monotonic()));
         if !matches!(quota, Some(Fetched::Withheld(_))) {
+            partitions.next_read = reader.pause_after(&pass).map(|pause| tasks::now() + pause);
             response.responses = reader.respond(partitions, pass, &mut slices);
         }
         quota
@@ -104,7 +107,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         response.session_id = sessions.begin(&consumer, node.clock.monotonic());
     }
     if response.session_id == 0 && sessions.admit_without_session(&consumer) {
-        *context.session.consumer().lock() = Some(consumer);
+        context.session.consumer().lock().without_session = Some(consumer);
     }
     leader_hints::add_to_fetch(&context, &mut response);
     pause.into_iter().fold(Outcome::RespondWith(response, slices.deferred), Outcome::and_pause)
@@ -120,7 +123,11 @@ async fn read_or_wait(
     respond: impl FnOnce(&mut ConsumerPartitions, Pass) -> Option<Fetched>,
 ) -> Option<Fetched> {
     let (node, mut is_expired, mut parked) = (&reader.context.node, max_wait.is_zero(), None);
-    let mut timeout = std::pin::pin!(tasks::sleep(max_wait));
+    let (alarm, deadline) = (reader.context.session.alarm(), tasks::now() + max_wait);
+    let next_read = consumer.lock().partitions.next_read.take();
+    if let Some(moment) = next_read.filter(|_| min_bytes > 0) {
+        alarm.at(moment.min(deadline)).await;
+    }
     loop {
         let (waiter, count) = {
             let partitions = &mut consumer.lock().partitions;
@@ -144,7 +151,7 @@ async fn read_or_wait(
         tokio::select! {
             biased;
             // First: a partition that changes all the time must not delay the response.
-            () = &mut timeout => {
+            () = alarm.at(deadline) => {
                 node.metrics.fetches.expire();
                 is_expired = true;
             }

@@ -79,7 +79,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         parked.get_or_insert_with(|| node.metrics.replication.parked_fetches.hold());
         tokio::select! {
             biased;
-            () = tasks::sleep_until(deadline) => {
+            () = context.session.alarm().at(deadline) => {
                 node.metrics.replication.parked_fetches.expire();
                 break read_active(node, &mut session, &fetch, max_bytes).results;
             }
