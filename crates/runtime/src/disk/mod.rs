@@ -115,6 +115,14 @@ impl Disk {
         if self.is_memory() { Descriptors::Plenty } else { Descriptors::now() }
     }
 
+    /// Runs work that may wait for a disk. On a worker of a multi-threaded runtime, the worker's other tasks continue
+    /// on another thread. Not for tasks of a `LocalSet`.
+    pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        hand_off(&mut || result = work.take().map(|work| work()));
+        result.unwrap_or_else(|| unreachable!("the work runs once"))
+    }
+
     /// Opens a file.
     pub fn open(&self, path: &Path, how: Open) -> io::Result<File> {
         Ok(File(match &self.0 {
@@ -273,7 +281,29 @@ impl Disk {
     }
 }
 
+/// Not generic, so that tokio's part is compiled once.
+fn hand_off(work: &mut dyn FnMut()) {
+    match tokio::runtime::Handle::try_current().map(|it| it.runtime_flavor()) {
+        Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 impl File {
+    /// Like [`File::read_at`], but bytes that are not in the page cache are read in [`Disk::block_in_place`].
+    pub fn read_cooperatively_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let cached = match &self.0 {
+            FileKind::Os(file) => file.read_cached_at(buffer, offset),
+            FileKind::Memory(_) => None,
+            FileKind::Simulated(file) => file.is_cold().then_some(0),
+        };
+        match cached {
+            None => self.read_at(buffer, offset),
+            Some(done) if done == buffer.len() => Ok(done),
+            Some(done) => Ok(done + Disk::block_in_place(|| self.read_at(&mut buffer[done..], offset + done as u64))?),
+        }
+    }
+
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         match &self.0 {

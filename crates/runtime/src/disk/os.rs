@@ -52,7 +52,25 @@ impl OsFile {
         Ok(filled)
     }
 
+    /// Reads as much as the page cache has. `None` if the system cannot tell.
+    #[cfg(target_os = "linux")]
+    pub(super) fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
+        match rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(buffer)], offset, flags) {
+            Err(rustix::io::Errno::AGAIN) => Some(0),
+            read => read.ok(),
+        }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn read_cached_at(&self, _: &mut [u8], _: u64) -> Option<usize> {
+        None
+    }
+
     pub(super) fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        if let [piece] = pieces {
+            return self.0.write_all_at(piece, offset);
+        }
         let mut offset = offset;
         for group in pieces.chunks(MAX_PIECES) {
             let total: usize = group.iter().map(|piece| piece.len()).sum();

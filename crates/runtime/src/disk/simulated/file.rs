@@ -17,7 +17,12 @@ pub(crate) struct SimulatedFile {
 }
 
 impl SimulatedFile {
+    pub(crate) fn is_cold(&self) -> bool {
+        self.disk.2.is_closed_to(&self.path)
+    }
+
     pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.disk.2.pass(&self.path);
         self.disk.read_state(|state| {
             let content = state.content(self)?.bytes();
             let rest = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)).unwrap_or_default();

@@ -1,6 +1,7 @@
-//! A gate that writes wait at, as they do on a disk that has more to write than it can.
+//! A gate at which reads or writes wait, as they do on a slow disk.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -10,6 +11,7 @@ pub(super) struct Gate {
     /// Writes to files with this in their path wait.
     closed_to: Mutex<Option<String>>,
     opened: Condvar,
+    waiting: AtomicUsize,
 }
 
 impl Gate {
@@ -24,9 +26,23 @@ impl Gate {
 
     /// Returns when writes to this file may go on.
     pub(super) fn pass(&self, path: &Path) {
-        let is_closed = |part: &mut Option<String>| {
-            part.as_deref().is_some_and(|part| path.to_str().is_some_and(|path| path.contains(part)))
-        };
-        self.opened.wait_while(&mut self.closed_to.lock(), is_closed);
+        let mut closed_to = self.closed_to.lock();
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        self.opened.wait_while(&mut closed_to, |part| contains(path, part.as_deref()));
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
     }
+
+    pub(super) fn is_closed_to(&self, path: &Path) -> bool {
+        contains(path, self.closed_to.lock().as_deref())
+    }
+
+    /// The number of threads that the gate blocks.
+    pub(super) fn waiting(&self) -> usize {
+        let closed_to = self.closed_to.lock();
+        if closed_to.is_some() { self.waiting.load(Ordering::Relaxed) } else { 0 }
+    }
+}
+
+fn contains(path: &Path, part: Option<&str>) -> bool {
+    part.is_some_and(|part| path.to_str().is_some_and(|path| path.contains(part)))
 }

@@ -47,7 +47,7 @@ pub enum Fault {
 
 /// The owner's side of a simulated disk; [`SimulatedDisk::disk`] is what the code under test gets. Clones are the same disk.
 #[derive(Clone)]
-pub struct SimulatedDisk(Arc<Mutex<State>>, Arc<Gate>);
+pub struct SimulatedDisk(Arc<Mutex<State>>, /* writes */ Arc<Gate>, /* reads */ Arc<Gate>);
 
 struct State {
     chance: Chance,
@@ -124,6 +124,7 @@ impl SimulatedDisk {
                 trace: Vec::new(),
             })),
             Arc::default(),
+            Arc::default(),
         )
     }
 
@@ -169,6 +170,21 @@ impl SimulatedDisk {
     /// Writes go on.
     pub fn let_writes_go(&self) {
         self.1.open();
+    }
+
+    /// Reads of open files with this in their path block, as if the bytes were not in the page cache.
+    pub fn hold_reads_of(&self, part: &str) {
+        self.2.close_to(part);
+    }
+
+    /// Reads continue.
+    pub fn let_reads_go(&self) {
+        self.2.open();
+    }
+
+    /// The number of threads that are blocked in a held read or write.
+    pub fn blocked_threads(&self) -> usize {
+        self.1.waiting() + self.2.waiting()
     }
 
     /// So many bytes of files fit on it from now on; names take no room.
