@@ -10,10 +10,7 @@ use std::sync::Arc;
 use config::Settings;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
-use metadata::features::{
-    ELIGIBLE_LEADER_REPLICAS_VERSION, FEATURES, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, STREAMS_VERSION,
-    TRANSACTION_VERSION,
-};
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use metadata::image::feature_record;
 use quorum::{ControlRecord, Endpoints, ReplicaKey, SnapshotId, VersionRange, Voter, VoterSet};
 use records::MetadataRecord;
@@ -142,7 +139,7 @@ impl Format {
         Ok(Formatted { directories, bootstrap })
     }
 
-    /// The features that the cluster begins with: those that this program serves, unless others are asked for.
+    /// The features that the cluster begins with: the defaults of its metadata version, unless others are asked for.
     pub(crate) fn bootstrap(&self) -> Result<Bootstrap, FormatError> {
         let mut version = match self.release_version.as_deref() {
             None => MetadataVersion::LATEST,
@@ -180,8 +177,6 @@ impl Format {
             }
         }
         let mut bootstrap = Bootstrap::of_version(version);
-        let served = [ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
-        bootstrap.features.retain(|(name, _)| served.contains(&name.as_str()));
         for (name, level) in asked {
             bootstrap.features.retain(|(other, _)| *other != name);
             if level > 0 {

@@ -66,7 +66,7 @@ fn names_code(key: &Key, value: &str) -> bool {
 }
 
 /// What a group may set for itself, and the broker keys that bound it.
-const GROUP_BOUNDS: [(&str, &str, &str); 7] = [
+const GROUP_BOUNDS: [(&str, &str, &str); 13] = [
     ("consumer.session.timeout.ms", "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
     (
         "consumer.heartbeat.interval.ms",
@@ -88,6 +88,24 @@ const GROUP_BOUNDS: [(&str, &str, &str); 7] = [
         "streams.assignment.interval.ms",
         "group.streams.min.assignment.interval.ms",
         "group.streams.max.assignment.interval.ms",
+    ),
+    ("share.session.timeout.ms", "group.share.min.session.timeout.ms", "group.share.max.session.timeout.ms"),
+    ("share.heartbeat.interval.ms", "group.share.min.heartbeat.interval.ms", "group.share.max.heartbeat.interval.ms"),
+    (
+        "share.assignment.interval.ms",
+        "group.share.min.assignment.interval.ms",
+        "group.share.max.assignment.interval.ms",
+    ),
+    (
+        "share.record.lock.duration.ms",
+        "group.share.min.record.lock.duration.ms",
+        "group.share.max.record.lock.duration.ms",
+    ),
+    ("share.delivery.count.limit", "group.share.min.delivery.count.limit", "group.share.max.delivery.count.limit"),
+    (
+        "share.partition.max.record.locks",
+        "group.share.min.partition.max.record.locks",
+        "group.share.max.partition.max.record.locks",
     ),
     // It has no minimum key.
     ("streams.num.standby.replicas", "", "group.streams.max.standby.replicas"),
@@ -123,6 +141,20 @@ pub fn validate_group(
     if sets_streams_timing && options.streams_heartbeat_interval_ms >= options.streams_session_timeout_ms {
         let (name, value) = ("streams.heartbeat.interval.ms", options.streams_heartbeat_interval_ms);
         return Err(ConfigError::conflict(name, value.to_string(), "it must be less than streams.session.timeout.ms"));
+    }
+    validate_share_group(overrides, &options)
+}
+
+fn validate_share_group(overrides: &BTreeMap<String, String>, options: &GroupOptions) -> Result<(), ConfigError> {
+    let (name, interval) = ("share.heartbeat.interval.ms", options.share_heartbeat_interval_ms);
+    let sets_timing = overrides.contains_key(name) || overrides.contains_key("share.session.timeout.ms");
+    if sets_timing && interval >= options.share_session_timeout_ms {
+        return Err(ConfigError::conflict(name, interval.to_string(), "it must be less than share.session.timeout.ms"));
+    }
+    let topic = options.errors_deadletterqueue_topic_name.as_str();
+    if !topic.is_empty() && (topic.starts_with("__") || types::validate_topic_name(topic).is_err()) {
+        let reason = "it must be a valid topic name that does not start with `__`";
+        return Err(ConfigError::conflict("errors.deadletterqueue.topic.name", topic, reason));
     }
     Ok(())
 }
@@ -219,6 +251,22 @@ mod tests {
     }
 
     #[test]
+    fn share_group_keys_are_checked() {
+        let broker = |name: &str| find(Scope::Broker, name)?.default_text().map(str::to_owned);
+        for (name, valid, invalid) in [
+            ("share.record.lock.duration.ms", "15000", "14999"),
+            ("share.delivery.count.limit", "10", "11"),
+            ("share.partition.max.record.locks", "4000", "4001"),
+            ("share.session.timeout.ms", "60000", "60001"),
+            ("errors.deadletterqueue.topic.name", "dlq.a", "__consumer_offsets"),
+            ("errors.deadletterqueue.topic.name", "", "dlq a"),
+        ] {
+            assert_eq!(validate_group(&map(&[(name, valid)]), broker), Ok(()));
+            assert_eq!(validate_group(&map(&[(name, invalid)]), broker).unwrap_err().key(), name);
+        }
+    }
+
+    #[test]
     fn only_some_broker_keys_change_at_run_time() {
         assert!(is_dynamic("log.retention.ms"));
         assert!(is_dynamic("listener.name.outside.ssl.keystore.location"));
@@ -247,7 +295,7 @@ mod tests {
             (Scope::Topic, "preallocate", "true", "false"),
             (Scope::Broker, "log.local.retention.ms", "1000", "-2"),
             (Scope::Broker, "listener.name.a.sasl.kerberos.service.name", "kafka", ""),
-            (Scope::Group, "share.auto.offset.reset", "earliest", "latest"),
+            (Scope::Group, "streams.rack.aware.assignment.tags", "zone", ""),
         ] {
             assert!(matches!(check_supported(scope, name, asking), Err(ConfigError::Unsupported { .. })), "{name}");
             assert_eq!(check_supported(scope, name, harmless), Ok(()), "{name}");

@@ -1,4 +1,4 @@
-//! The 17 keys of a group as typed values: its own settings over the broker's.
+//! The keys of a group as typed values: its own settings over the broker's.
 
 use std::collections::BTreeMap;
 
@@ -122,6 +122,16 @@ pub struct GroupOptions {
     pub streams_num_standby_replicas: i32,
     /// How long a member of a streams group may be silent.
     pub streams_session_timeout_ms: i32,
+    /// The dead-letter topic of a share group; empty for none.
+    pub errors_deadletterqueue_topic_name: String,
+    /// Whether a dead letter contains the original key and value.
+    pub errors_deadletterqueue_copy_record_enable: bool,
+    /// The delay before the second delivery of a record; 0 for none.
+    pub vltava_share_retry_backoff_ms: i64,
+    /// The limit up to which the retry delay doubles.
+    pub vltava_share_retry_backoff_max_ms: i64,
+    /// The delay before the first delivery of a record.
+    pub vltava_share_delivery_delay_ms: i64,
 }
 
 impl GroupOptions {
@@ -151,6 +161,11 @@ impl GroupOptions {
             streams_initial_rebalance_delay_ms: group.int("streams.initial.rebalance.delay.ms"),
             streams_num_standby_replicas: group.int("streams.num.standby.replicas"),
             streams_session_timeout_ms: group.int("streams.session.timeout.ms"),
+            errors_deadletterqueue_topic_name: group.text("errors.deadletterqueue.topic.name"),
+            errors_deadletterqueue_copy_record_enable: group.boolean("errors.deadletterqueue.copy.record.enable"),
+            vltava_share_retry_backoff_ms: group.long("vltava.share.retry.backoff.ms"),
+            vltava_share_retry_backoff_max_ms: group.long("vltava.share.retry.backoff.max.ms"),
+            vltava_share_delivery_delay_ms: group.long("vltava.share.delivery.delay.ms"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `vltava.memory.bytes`: one budget for the node, of which every limit of memory has a share.
 //!
-//! A limit in force is the smaller of its key and its share, so whoever reads a key needs to know nothing of the whole. The shares leave three
-//! sixteenths for the program itself, its threads, and what the allocator has not given back yet.
+//! A limit in force is the smaller of its key and its share, so whoever reads a key needs to know nothing of the whole. The shares leave ten
+//! parts of 64 for the program itself, its threads, and what the allocator has not given back yet.
 
 use crate::error::{ConfigError, Warning};
 use crate::settings::Settings;
@@ -30,6 +30,8 @@ const SHARES: &[Share] = &[
     ("vltava.max.segments", 1, 512),
     ("vltava.transaction.memory.bytes", 2, 1),
     ("vltava.group.memory.bytes", 2, 1),
+    ("vltava.share.memory.bytes", 1, 1),
+    ("vltava.telemetry.memory.bytes", 1, 1),
     ("vltava.metadata.memory.bytes", 2, 1),
     ("vltava.max.fetch.session.partitions", 1, 512),
 ];
@@ -98,8 +100,8 @@ mod tests {
     }
 
     #[test]
-    fn the_shares_leave_three_sixteenths() {
-        assert_eq!(SHARES.iter().map(|share| share.1).sum::<i64>(), PARTS - 3 * PARTS / 16);
+    fn the_shares_leave_ten_parts() {
+        assert_eq!(SHARES.iter().map(|share| share.1).sum::<i64>(), PARTS - 10);
     }
 
     #[test]

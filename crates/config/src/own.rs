@@ -78,6 +78,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.group.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for the members of all groups on this node, including their subscription metadata and \
          assignments, in bytes."
+    "vltava.share.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The memory limit for share sessions and the in-flight records of share partitions, in bytes."
+    "vltava.telemetry.memory.bytes" Long = Is("67108864"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The memory limit for client instances and the metrics that they push, in bytes."
     "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for committed offsets on this node, including their group ids, in bytes."
     "vltava.max.fetch.session.partitions" Int = Is("500000"), AtLeast(0), Medium, ReadOnly, Yes;

@@ -9,8 +9,10 @@ pub(crate) const DIRECTORY_HANDLING: Acted =
 pub(crate) const GROWING: Acted = NotYet("segments are not preallocated");
 pub(crate) const KERBEROS: Acted = NotYet("Kerberos (GSSAPI) is not supported");
 pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without compression");
-pub(crate) const SHARE: Acted = NotYet("share groups are not supported");
-pub(crate) const TELEMETRY: Acted = NotYet("client telemetry is not supported");
+pub(crate) const PLAIN_SHARE_STATE: Acted = NotYet("share group state is written without compression");
+pub(crate) const BUILT_IN_ASSIGNOR: Acted =
+    NotYet("share groups always use the `simple` assignor, and streams groups `sticky`");
+pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks and no rack-aware assignment");
 pub(crate) const TIERED: Acted = NotYet("tiered storage is not supported");
 
 pub(crate) const CHOSEN: Acted = Inert(
@@ -34,6 +36,8 @@ pub(crate) const FIXED: Acted = Inert("Vltava uses a fixed value");
 pub(crate) const WITH_RECOVERY_POINTS: Acted = Inert(
     "log start offsets are checkpointed together with recovery points, every `log.flush.offset.checkpoint.interval.ms`",
 );
+pub(crate) const ISSUER: Acted =
+    Inert("the issuer is verified if and only if `sasl.oauthbearer.expected.issuer` is set");
 pub(crate) const JVM: Acted = Inert("it applies to the JVM, and Vltava does not run Java code");
 pub(crate) const LOADED: Acted = Inert("ACLs are loaded before any listener accepts requests");
 pub(crate) const METRICS: Acted = Inert("metrics are exposed in Prometheus format on `vltava.metrics.listener`");

@@ -37,6 +37,7 @@ const ZERO_CONFIGURATION: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.min.isr", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.consumer.assignment.interval.ms", "0"),
+    ("group.share.assignment.interval.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
     ("group.streams.assignment.interval.ms", "0"),
 ];

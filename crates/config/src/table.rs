@@ -148,16 +148,14 @@ mod tests {
 
     /// `super.users` and `allow.everyone.if.no.acl.found` are keys of Kafka's authorizer, not of its broker.
     const OF_THE_AUTHORIZER: usize = 2;
-    /// `sasl.oauthbearer.allow.unverified.audience` is newer than Kafka 4.3.
-    const NEWER: usize = 1;
 
     #[test]
     fn every_key_of_kafka_has_a_row_and_names_are_unique() {
         let own = |key: &&Key| key.name.starts_with("vltava.");
         let live = broker::live::KEYS.len();
-        assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - OF_THE_AUTHORIZER - NEWER, 360);
-        assert_eq!(keys(Scope::Topic).count(), 34);
-        assert_eq!(keys(Scope::Group).count(), 17);
+        assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - OF_THE_AUTHORIZER, 379);
+        assert_eq!(keys(Scope::Topic).count(), 38);
+        assert_eq!(keys(Scope::Group).filter(|key| !own(key)).count(), 27);
         assert_eq!(BY_NAME.len(), all().count());
     }
 

@@ -42,6 +42,8 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         "The approximate number of log bytes between two offset index entries."
     "internal.segment.bytes" Int = Null, Any, Internal, PerResource, Yes;
         "Overrides `segment.bytes` in tests, in bytes, without its lower bound."
+    "errors.deadletterqueue.group.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
+        "Whether share groups can write dead letters to the topic."
     "file.delete.delay.ms" Long = Is("60000"), AtLeast(0), Medium, PerResource, Yes,
         from [same("log.segment.delete.delay.ms")];
         "The delay before the files of a deleted segment are removed from disk, in milliseconds."
@@ -53,6 +55,9 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         "The time after which written records are flushed to disk (fsync), in milliseconds."
     "preallocate" Bool = Is("false"), Any, Medium, PerResource, GROWING, from [same("log.preallocate")];
         "Whether disk space is preallocated for a new segment."
+    "max.decompressed.message.bytes" Int = Is("2147483639"), Between(1, 2147483639), Medium, PerResource, Yes,
+        from [same("max.decompressed.message.bytes")];
+        "The maximum decompressed size of one record in a produced compressed batch, in bytes."
     "max.message.bytes" Int = Is("1048588"), AtLeast(0), Medium, PerResource, Yes, from [same("message.max.bytes")];
         "The maximum size of a record batch after compression, in bytes."
     "message.timestamp.type" Str = Is("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), Medium, PerResource, Yes,
@@ -89,6 +94,12 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         "How long tombstones are retained in a compacted topic, in milliseconds."
     "remote.storage.enable" Bool = Is("false"), Any, Medium, PerResource, TIERED;
         "Whether tiered storage is enabled for this topic."
+    "remote.copy.lag.bytes" Long = Is("-1"), AtLeast(-1), Medium, PerResource, TIERED,
+        from [same("log.remote.copy.lag.bytes")];
+        "A segment is copied to remote storage once this many newer bytes follow it."
+    "remote.copy.lag.ms" Long = Is("0"), AtLeast(-1), Medium, PerResource, TIERED,
+        from [same("log.remote.copy.lag.ms")];
+        "A segment is copied to remote storage once its newest record is this old, in milliseconds."
     "remote.log.copy.disable" Bool = Is("false"), Any, Medium, PerResource, TIERED;
         "Whether copying to remote storage is disabled. Existing remote segments remain readable."
     "remote.log.delete.on.disable" Bool = Is("false"), Any, Medium, PerResource, TIERED;

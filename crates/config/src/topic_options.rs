@@ -56,6 +56,8 @@ pub struct TopicOptions {
     pub compression_zstd_level: i32,
     /// How long a tombstone stays readable.
     pub delete_retention_ms: i64,
+    /// Whether share groups can write dead letters to the topic.
+    pub errors_deadletterqueue_group_enable: bool,
     /// How long removed files stay before they are deleted.
     pub file_delete_delay_ms: i64,
     /// After how many records the log is synced.
@@ -76,6 +78,8 @@ pub struct TopicOptions {
     pub local_retention_ms: i64,
     /// How long a record may stay uncompacted.
     pub max_compaction_lag_ms: i64,
+    /// The largest record accepted in a compressed batch.
+    pub max_decompressed_message_bytes: i32,
     /// The largest record batch accepted.
     pub max_message_bytes: i32,
     /// How far a record's time may lie in the future.
@@ -131,6 +135,7 @@ impl TopicOptions {
             compression_lz4_level: topic.int("compression.lz4.level"),
             compression_zstd_level: topic.int("compression.zstd.level"),
             delete_retention_ms: topic.long("delete.retention.ms"),
+            errors_deadletterqueue_group_enable: topic.boolean("errors.deadletterqueue.group.enable"),
             file_delete_delay_ms: topic.long("file.delete.delay.ms"),
             flush_messages: topic.long("flush.messages"),
             flush_ms: topic.long("flush.ms"),
@@ -141,6 +146,7 @@ impl TopicOptions {
             local_retention_bytes: topic.long("local.retention.bytes"),
             local_retention_ms: topic.long("local.retention.ms"),
             max_compaction_lag_ms: topic.long("max.compaction.lag.ms"),
+            max_decompressed_message_bytes: topic.int("max.decompressed.message.bytes"),
             max_message_bytes: topic.int("max.message.bytes"),
             message_timestamp_after_max_ms: topic.long("message.timestamp.after.max.ms"),
             message_timestamp_before_max_ms: topic.long("message.timestamp.before.max.ms"),

@@ -16,13 +16,13 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
 /// Eligible leader replicas, KIP-966.
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.version";
-/// Share groups, KIP-932.
+/// Share groups (1, KIP-932) with dead letters (2, KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
 /// Streams groups, KIP-1071.
 pub const STREAMS_VERSION: &str = "streams.version";
 
 /// Level, name, and whether the format of the metadata records changed with it.
-const LEVELS: [(i16, &str, bool); 24] = [
+const LEVELS: [(i16, &str, bool); 27] = [
     (7, "3.3-IV3", true),
     (8, "3.4-IV0", true),
     (9, "3.5-IV0", false),
@@ -47,6 +47,9 @@ const LEVELS: [(i16, &str, bool); 24] = [
     (28, "4.2-IV0", false),
     (29, "4.2-IV1", false),
     (30, "4.3-IV0", true),
+    (31, "4.4-IV0", false),
+    (32, "4.4-IV1", true),
+    (33, "4.4-IV2", true),
 ];
 
 /// A level of `metadata.version` that this program understands.
@@ -56,8 +59,8 @@ pub struct MetadataVersion(i16);
 impl MetadataVersion {
     /// The oldest level that a cluster of today may have: 3.3-IV3.
     pub const MINIMUM: MetadataVersion = MetadataVersion(7);
-    /// The newest one: 4.3-IV0.
-    pub const LATEST: MetadataVersion = MetadataVersion(30);
+    /// The newest one: 4.4-IV2.
+    pub const LATEST: MetadataVersion = MetadataVersion(33);
 
     /// The version with this level, if it is one we understand.
     pub fn from_level(level: i16) -> Option<MetadataVersion> {
@@ -135,6 +138,11 @@ impl MetadataVersion {
     pub fn has_cordoned_directories(self) -> bool {
         self.0 >= 30
     }
+
+    /// Whether a controller's registration can be removed.
+    pub fn has_controller_unregistration(self) -> bool {
+        self.0 >= 33
+    }
 }
 
 impl fmt::Display for MetadataVersion {
@@ -162,7 +170,7 @@ pub const FEATURES: [Feature; 6] = [
     Feature { name: TRANSACTION_VERSION, maximum: 2, defaults: &[(24, 2)], needs: &[] },
     Feature { name: GROUP_VERSION, maximum: 1, defaults: &[(22, 1)], needs: &[] },
     Feature { name: ELIGIBLE_LEADER_REPLICAS_VERSION, maximum: 1, defaults: &[(26, 1)], needs: &[(1, 23)] },
-    Feature { name: SHARE_VERSION, maximum: 1, defaults: &[(28, 1)], needs: &[] },
+    Feature { name: SHARE_VERSION, maximum: 2, defaults: &[(28, 1), (31, 2)], needs: &[] },
     Feature { name: STREAMS_VERSION, maximum: 1, defaults: &[(29, 1)], needs: &[] },
 ];
 
@@ -195,11 +203,11 @@ mod tests {
             assert_eq!(MetadataVersion::from_name(version.name()), Some(version));
             assert_eq!(MetadataVersion::from_level(version.level()), Some(version));
         }
-        assert_eq!(MetadataVersion::LATEST.name(), "4.3-IV0");
+        assert_eq!(MetadataVersion::LATEST.name(), "4.4-IV2");
         assert_eq!(MetadataVersion::from_name("4.0"), MetadataVersion::from_level(25));
         assert_eq!(MetadataVersion::from_name("4"), None);
         assert_eq!(MetadataVersion::from_level(6), None);
-        assert_eq!(MetadataVersion::from_level(31), None);
+        assert_eq!(MetadataVersion::from_level(34), None);
     }
 
     #[test]
@@ -221,6 +229,7 @@ mod tests {
         assert_eq!(default(TRANSACTION_VERSION, "4.0-IV2"), 2);
         assert_eq!(default(ELIGIBLE_LEADER_REPLICAS_VERSION, "4.0-IV3"), 0);
         assert_eq!(default(ELIGIBLE_LEADER_REPLICAS_VERSION, "4.1-IV0"), 1);
+        assert_eq!(["4.1", "4.3", "4.4-IV0"].map(|version| default(SHARE_VERSION, version)), [0, 1, 2]);
         assert_eq!(default(STREAMS_VERSION, "4.3-IV0"), 1);
         assert_eq!(default(KRAFT_VERSION, "3.9-IV0"), 1);
     }

@@ -37,7 +37,7 @@ impl ApiKey {
         self.row().name
     }
 
-    /// Every version that Kafka 4.3 has, the newest one included where it is not stable.
+    /// Every version that Kafka 4.4 has, the newest one included where it is not stable.
     pub const fn versions(self) -> RangeInclusive<i16> {
         self.row().first..=self.row().last
     }

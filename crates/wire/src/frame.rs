@@ -67,7 +67,7 @@ pub fn request_frame<R: Request>(
     let mut writer = Writer::with_capacity(TYPICAL_SIZE);
     writer.reserve_length();
     let header = RequestHeader {
-        request_api_key: R::API.code(),
+        request_api_key: R::CODE,
         request_api_version: version,
         correlation_id,
         client_id: client_id.map(Into::into),
@@ -86,7 +86,7 @@ pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Rea
     let [key @ .., version_high, version_low] = *frame.first_chunk::<4>().ok_or(DecodeError::Truncated)?;
     let code = i16::from_be_bytes(key);
     let version = i16::from_be_bytes([version_high, version_low]);
-    let api = ApiKey::from_code(code).ok_or(DecodeError::UnknownApi(code))?;
+    let api = ApiKey::of_request(code).ok_or(DecodeError::UnknownApi(code))?;
     let mut reader = Reader::new(frame);
     reader.limit_elements(MOST_HEADER_TAGS);
     let header = RequestHeader::decode(&mut reader, api.request_header_version(version))?;

@@ -20,6 +20,7 @@ mod sampler;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod unregister_controller;
 mod value;
 mod writer;
 

@@ -79,4 +79,6 @@ pub trait Request: Message {
     type Response: Message;
     /// The number of the API.
     const API: ApiKey;
+    /// The number on the wire. It differs from that of `API` for a request without a variant of its own.
+    const CODE: i16 = Self::API.code();
 }

@@ -16,6 +16,8 @@ use super::error::ConnectFailure;
 
 /// How this client calls itself (KIP-511).
 pub(super) const SOFTWARE_NAME: &str = "vltava-client";
+/// Version 5 adds only fields that this client does not send, and would cost a round trip with older servers.
+const NEWEST_VERSION: i16 = 4;
 /// A longer answer to ApiVersions is none.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// So much of what something else sent is shown.
@@ -27,7 +29,7 @@ pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     client_id: &str,
     software_name: &'static str,
 ) -> Result<ApiVersionsResponse, ConnectFailure> {
-    let newest = *ApiKey::ApiVersions.stable_versions().end();
+    let newest = NEWEST_VERSION;
     let frame = ask(stream, client_id, software_name, newest, 0).await?;
     let version = if refused_version(&frame) { 0 } else { newest };
     let mut answer = read(frame, version, 0)?;

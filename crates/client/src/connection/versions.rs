@@ -42,7 +42,7 @@ impl Versions {
 
     /// The newest stable version of this request, no higher than `at_most`, that both sides have.
     pub(crate) fn pick<R: Request>(&self, at_most: i16) -> Option<i16> {
-        let (first, last) = self.served(R::API)?;
+        let (first, last) = *self.apis.get(&R::CODE)?;
         let ours = R::API.stable_versions();
         let version = last.min(*ours.end()).min(at_most);
         (version >= first && ours.contains(&version)).then_some(version)

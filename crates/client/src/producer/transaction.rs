@@ -34,6 +34,8 @@ const IMPLICIT_SINCE: i16 = 2;
 /// The versions of EndTxn and TxnOffsetCommit before that level, and of AddPartitionsToTxn that clients use.
 const END_EXPLICIT: i16 = 4;
 const OFFSETS_EXPLICIT: i16 = 4;
+/// The last version of TxnOffsetCommit with topic names.
+const OFFSETS_BY_NAME: i16 = 5;
 const ADD_PARTITIONS: i16 = 3;
 /// The version of Produce up to which partitions are told of first.
 pub(super) const PRODUCE_EXPLICIT: i16 = 11;
@@ -334,7 +336,7 @@ impl Transactions {
             topics: offset_topics(offsets),
             ..TxnOffsetCommitRequest::default()
         };
-        let at_most = if implicit { i16::MAX } else { OFFSETS_EXPLICIT };
+        let at_most = if implicit { OFFSETS_BY_NAME } else { OFFSETS_EXPLICIT };
         let worst = |answer: &wire::TxnOffsetCommitResponse| {
             let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)

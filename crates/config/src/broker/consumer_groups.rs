@@ -31,4 +31,6 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          direction."
     "group.consumer.regex.refresh.interval.ms" Int = Is("600000"), AtLeast(10000), Internal, ReadOnly, Yes;
         "How often regular expression subscriptions are re-evaluated, in milliseconds."
+    "group.consumer.assignor.offload.enable" Bool = Is("true"), Any, Internal, ClusterWide, THREADS;
+        "Whether assignments of consumer groups are computed on a background thread."
 };

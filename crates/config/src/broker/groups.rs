@@ -5,7 +5,7 @@ use crate::key::row::*;
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "group.coordinator.rebalance.protocols" List = Is("classic,consumer,streams"),
         EachOf(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Yes;
-        "The enabled rebalance protocols. `classic`, `consumer` and `streams` are supported; `share` is not supported yet."
+        "The enabled rebalance protocols. Share groups depend only on the feature `share.version`."
     "group.min.session.timeout.ms" Int = Is("6000"), Any, Medium, ReadOnly, Yes;
         "The minimum session timeout that a member can request, in milliseconds."
     "group.max.session.timeout.ms" Int = Is("1800000"), Any, Medium, ReadOnly, Yes;

@@ -15,6 +15,6 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The metrics recording level: `INFO`, `DEBUG` or `TRACE`."
     "metrics.sample.window.ms" Long = Is("30000"), AtLeast(1), Low, ReadOnly, METRICS;
         "The length of each metrics sample window, in milliseconds."
-    "telemetry.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, TELEMETRY;
+    "telemetry.max.bytes" Int = Is("1048576"), AtLeast(1), Low, ReadOnly, Yes;
         "The maximum size of the metrics that a client can push in one request, in bytes."
 };

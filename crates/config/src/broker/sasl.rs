@@ -54,8 +54,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "sasl.kerberos.ticket.renew.window.factor" Double = Is("0.8"), Any, Medium, PerBroker, KERBEROS;
         "The fraction of its lifetime after which a ticket is renewed."
     "sasl.oauthbearer.allow.unverified.audience" Bool = Is("false"), Any, Low, ReadOnly, Yes;
-        "Whether tokens for any audience are accepted when `sasl.oauthbearer.expected.audience` is empty. Apache Kafka has this \
-         key only after version 4.3."
+        "Whether tokens for any audience are accepted when `sasl.oauthbearer.expected.audience` is empty."
+    "sasl.oauthbearer.allow.unverified.issuer" Bool = Is("false"), Any, Medium, ReadOnly, ISSUER;
+        "Whether tokens from any issuer are accepted when `sasl.oauthbearer.expected.issuer` is not set."
     "sasl.oauthbearer.clock.skew.seconds" Int = Is("30"), Any, Low, ReadOnly, Yes;
         "The allowed clock skew between the broker and the identity provider, in seconds."
     "sasl.oauthbearer.expected.audience" List = Is(""), Any, High, ReadOnly, Yes;

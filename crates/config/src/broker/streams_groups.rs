@@ -29,4 +29,22 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The number of standby replicas for each task of a streams group."
     "group.streams.max.standby.replicas" Int = Is("2"), AtLeast(0), Medium, ReadOnly, Yes;
         "The maximum number of standby replicas that can be configured for a streams group."
+    "group.streams.assignor.offload.enable" Bool = Is("true"), Any, Internal, ClusterWide, THREADS;
+        "Whether assignments of streams groups are computed on a background thread."
+    "group.streams.acceptable.recovery.lag" Long = Is("10000"), AtLeast(0), Internal, ReadOnly, TASK_PLACEMENT;
+        "The largest lag at which a warm-up task can become active, in records."
+    "group.streams.num.warmup.replicas" Int = Is("2"), AtLeast(0), Internal, ReadOnly, TASK_PLACEMENT;
+        "The maximum number of warm-up tasks in a streams group."
+    "group.streams.task.offset.interval.ms" Int = Is("60000"), AtLeast(1), Internal, ReadOnly, TASK_PLACEMENT;
+        "How often members report the offsets of warm-up tasks, in milliseconds."
+    "group.streams.rack.aware.assignment.tags" List = Is(""), Any, Low, ReadOnly, TASK_PLACEMENT;
+        "The client tags over which standby tasks are spread."
+    "group.streams.max.warmup.replicas" Int = Is("20"), AtLeast(0), Internal, ReadOnly, TASK_PLACEMENT;
+        "The maximum number of warm-up tasks that can be configured for a streams group."
+    "group.streams.min.task.offset.interval.ms" Int = Is("15000"), AtLeast(1), Internal, ReadOnly, TASK_PLACEMENT;
+        "The minimum task offset interval that can be configured for a streams group, in milliseconds."
+    "group.streams.assignors" List = Is("sticky"), Any, Medium, ReadOnly, BUILT_IN_ASSIGNOR;
+        "The available task assignors for streams groups."
+    "group.streams.topology.description.plugin.class" Class = Null, Any, Medium, ReadOnly, JVM;
+        "The class that stores the topology descriptions of streams groups."
 };

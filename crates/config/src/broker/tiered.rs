@@ -67,4 +67,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The timeout for an offset lookup in remote storage, in milliseconds."
     "follower.fetch.last.tiered.offset.enable" Bool = Is("false"), Any, Medium, ClusterWide, TIERED;
         "Whether an empty follower starts after the last tiered offset instead of replicating the whole log."
+    "log.remote.copy.lag.bytes" Long = Is("-1"), AtLeast(-1), Medium, ClusterWide, TIERED;
+        "A segment is copied to remote storage once this many newer bytes follow it."
+    "log.remote.copy.lag.ms" Long = Is("0"), AtLeast(-1), Medium, ClusterWide, TIERED;
+        "A segment is copied to remote storage once its newest record is this old, in milliseconds."
 };

@@ -24,6 +24,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The zstd compression level that the broker uses."
     "message.max.bytes" Int = Is("1048588"), AtLeast(0), High, ClusterWide, Yes;
         "The maximum size of a record batch after compression, in bytes."
+    "max.decompressed.message.bytes" Int = Is("2147483639"), Between(1, 2147483639), Medium, ClusterWide, Yes;
+        "The maximum decompressed size of one record in a produced compressed batch, in bytes."
     "fetch.max.bytes" Int = Is("57671680"), AtLeast(1024), Medium, ReadOnly, Yes;
         "The maximum number of bytes that one fetch returns, even if the client requests more."
     "max.incremental.fetch.session.cache.slots" Int = Is("1000"), AtLeast(0), Medium, ReadOnly, Yes;

@@ -75,6 +75,9 @@ impl ClusterImage {
             MetadataRecord::RegisterController(record) => {
                 self.controllers.insert(record.controller_id, Arc::new(ControllerNode::from_record(record)));
             }
+            MetadataRecord::UnregisterController(record) => {
+                self.controllers.remove(&record.controller_id);
+            }
             MetadataRecord::Topic(record) => self.apply_topic(record)?,
             MetadataRecord::RemoveTopic(record) => self.apply_remove_topic(record.topic_id)?,
             MetadataRecord::Partition(record) => self.apply_partition(record)?,

@@ -29,7 +29,7 @@ fn every_record_survives_in_its_frame() {
 #[test]
 fn every_newest_version_survives_in_its_frame() {
     let samples = MetadataRecord::samples(&mut Sampler::new(5), &|versions| *versions.end());
-    assert_eq!(samples.len(), 26);
+    assert_eq!(samples.len(), 27);
     for (record, version) in samples {
         assert_eq!(decode(encode(&record, version).expect("encodes")), Ok((record, version)));
     }
