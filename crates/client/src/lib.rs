@@ -1,4 +1,4 @@
-//! A Kafka client: [`Producer`], [`Consumer`] and [`Admin`], with the names and defaults of Kafka's own.
+//! A Kafka client: [`Producer`], [`Consumer`], [`ShareConsumer`] and [`Admin`], with the names and defaults of Kafka's own.
 //!
 //! Everything runs on tokio: a client is made and used within a runtime, and its tasks end when it is dropped.
 //!
@@ -74,7 +74,7 @@
 //!
 //! # What is not there
 //!
-//! Share groups (KIP-932), Kerberos, interceptors and serializers: keys and values are bytes.
+//! Kerberos, interceptors and serializers: keys and values are bytes.
 //!
 //! # Where to look
 //!
@@ -85,6 +85,7 @@
 //! | How is a broker found, and found again? | `cluster/` |
 //! | What happens to a record between `send` and the broker? | `producer/`, its table in `mod.rs` |
 //! | How does a consumer read, and share with others? | `consumer/`, its tables in `mod.rs` |
+//! | How does a share consumer fetch and acknowledge? | `share/` |
 //! | How does a member of a classic group join, and handle errors? | `classic_member.rs` |
 //! | How does a call of the admin find its brokers? | `admin/rounds.rs` |
 
@@ -99,14 +100,16 @@ mod fetch_records;
 mod group;
 mod isolation;
 mod producer;
+mod share;
 mod together;
 
 pub use admin::*;
 pub use classic_member::{ClassicMember, MemberError};
 pub use cluster::Node;
 pub use config::{
-    Acks, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig, GroupProtocol,
-    KeyWarning, OffsetReset, Partitioner, ProducerConfig, RecoveryStrategy, Secret, SecurityProtocol,
+    Acks, AcquireMode, AdminConfig, AssignmentStrategy, ClientConfig, CompressionType, ConfigError, ConsumerConfig,
+    GroupProtocol, KeyWarning, OffsetReset, Partitioner, ProducerConfig, RecoveryStrategy, Secret, SecurityProtocol,
+    ShareConsumerConfig,
 };
 pub use connection::{ConnectError, ConnectFailure, Features, RequestError, raw};
 pub use consumer::*;
@@ -115,5 +118,6 @@ pub use fetch_records::FetchedRecords;
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
 pub use producer::*;
+pub use share::{AcknowledgeError, ShareConsumer, ShareRecord};
 pub use types::{ErrorCode, TopicPartition, Uuid};
 pub use wire::{DescribeActivityRequest, DescribeActivityResponse, describe_activity_response};

@@ -234,7 +234,7 @@ impl Admin {
     }
 
     /// A call about one group.
-    async fn for_group<R: wire::Request, V: Send + Clone>(
+    pub(super) async fn for_group<R: wire::Request, V: Send + Clone>(
         &self,
         call: Call,
         group: &str,
@@ -265,6 +265,6 @@ fn rest_failed<'a>(
     Ok(outcomes)
 }
 
-fn refused_error((code, message): (ErrorCode, Option<String>)) -> AdminError {
+pub(super) fn refused_error((code, message): (ErrorCode, Option<String>)) -> AdminError {
     AdminError::Refused { code, message }
 }

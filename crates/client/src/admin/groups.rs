@@ -180,6 +180,10 @@ impl Admin {
             described
                 .extend(self.describe_streams_as_groups(streams).await.into_iter().filter(|(_, it)| !is_missing(it)));
         }
+        let shares = missing(&described);
+        if !shares.is_empty() {
+            described.extend(self.describe_share_groups(&shares).await.into_iter().filter(|(_, it)| !is_missing(it)));
+        }
         for (group, outcome) in &mut described {
             if let Ok(description) = outcome {
                 description.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, group);

@@ -56,6 +56,7 @@ pub struct PlannedOffset {
 
 impl Admin {
     /// How far a group is behind, in every partition that it has committed or that one of its members has.
+    /// For a share group, use [`Admin::list_share_group_offsets`].
     pub async fn group_lag(&self, group: &GroupDescription) -> Result<Each<TopicPartition, PartitionLag>, AdminError> {
         let mut committed = self.list_group_offsets(&group.group_id, None).await?;
         let owners = group.members.iter().enumerate();

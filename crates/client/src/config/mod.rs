@@ -12,6 +12,7 @@ mod login;
 mod producer;
 mod security;
 mod setting;
+mod share;
 
 pub use admin::AdminConfig;
 pub(crate) use client::without_scheme;
@@ -23,6 +24,7 @@ pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};
 pub(crate) use security::Security;
 pub use setting::Secret;
 use setting::Setting;
+pub use share::{AcquireMode, ShareConsumerConfig};
 
 use std::fmt;
 use std::sync::LazyLock;

@@ -1,0 +1,214 @@
+//! Share groups (KIP-932): describes them, and lists, sets and deletes their start offsets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use types::{Offset, Str, TopicPartition};
+use wire::{
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    ShareGroupDescribeRequest, alter_share_group_offsets_request as alter,
+    delete_share_group_offsets_request as delete, describe_share_group_offsets_request as list,
+    describe_share_group_offsets_response as listed, share_group_describe_response as described,
+};
+
+use super::group_offsets::refused_error;
+use super::rounds::{Answer, Call, Route, answer, by_topic, coordinator_moves, key};
+use super::{Admin, AdminError, Each, GroupDescription, GroupKind, GroupMember, OffsetTarget, PlannedOffset};
+use crate::cluster::CoordinatorKind;
+
+const COORDINATOR: Route<String> = Route::Coordinator(CoordinatorKind::Group, String::clone);
+
+/// The progress of a share group in one partition. The values are unknown until the group first fetches from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareOffset {
+    /// All records before this offset are finished. Later records may be finished too.
+    pub start_offset: Option<Offset>,
+    /// The epoch of the leader that last stored the state.
+    pub leader_epoch: Option<i32>,
+    /// The number of offsets that are not finished (KIP-1226).
+    pub lag: Option<i64>,
+}
+
+impl Admin {
+    /// Describes share groups. A group that does not exist, or is of another kind, fails with GROUP_ID_NOT_FOUND.
+    pub async fn describe_share_groups(&self, groups: &[String]) -> Each<String, GroupDescription> {
+        let call = Call::new("describe_share_groups", coordinator_moves);
+        let build = |groups: &[String], _| {
+            Ok(ShareGroupDescribeRequest { group_ids: groups.iter().map(Into::into).collect(), ..Default::default() })
+        };
+        let found = self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, response| {
+            response.groups.into_iter().map(description).collect()
+        });
+        let mut found = found.await;
+        for group in found.values_mut().flatten() {
+            group.coordinator = self.cluster().known_coordinator(CoordinatorKind::Group, &group.group_id);
+        }
+        found
+    }
+
+    /// The start offset and lag of a share group in each of its partitions.
+    pub async fn list_share_group_offsets(&self, group: &str) -> Result<Each<TopicPartition, ShareOffset>, AdminError> {
+        let mut found = self.list_offsets_of_share_groups(&[group.to_owned()]).await;
+        found.remove(group).unwrap_or(Err(AdminError::Unanswered("list_share_group_offsets")))
+    }
+
+    /// The same for several groups, with one request for each coordinator.
+    pub async fn list_offsets_of_share_groups(
+        &self,
+        groups: &[String],
+    ) -> Each<String, Each<TopicPartition, ShareOffset>> {
+        let call = Call::new("list_share_group_offsets", coordinator_moves);
+        let build = |groups: &[String], _| {
+            let groups =
+                groups.iter().map(|id| list::Group { group_id: id.into(), topics: None, ..Default::default() });
+            Ok(DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() })
+        };
+        self.rounds(call, COORDINATOR, groups.to_vec(), build, |_, it| it.groups.iter().map(offsets).collect()).await
+    }
+
+    /// Like [`Admin::plan_group_offsets`], with relative targets counted from the start offsets of a share group.
+    pub async fn plan_share_group_offsets(
+        &self,
+        group: &str,
+        mut targets: BTreeMap<TopicPartition, OffsetTarget>,
+    ) -> Result<Each<TopicPartition, PlannedOffset>, AdminError> {
+        let is_relative = targets.values().any(|it| matches!(it, OffsetTarget::Current | OffsetTarget::ShiftBy(_)));
+        let mut current = if is_relative { self.list_share_group_offsets(group).await? } else { Each::new() };
+        let mut planned = Each::new();
+        targets.retain(|partition, target| {
+            let start = current.remove(partition).map_or(Ok(None), |found| found.map(|it| it.start_offset));
+            let absolute = match *target {
+                OffsetTarget::Current => start.map(|it| it.map_or(OffsetTarget::Latest, OffsetTarget::Offset)),
+                OffsetTarget::ShiftBy(by) => start.and_then(|start| match start {
+                    Some(start) => Ok(OffsetTarget::Offset(start.saturating_add(by))),
+                    None => Err(AdminError::Invalid("the group has no start offset to shift from".to_owned())),
+                }),
+                other => Ok(other),
+            };
+            match &absolute {
+                Ok(absolute) => *target = *absolute,
+                Err(error) => drop(planned.insert(partition.clone(), Err(error.clone()))),
+            }
+            absolute.is_ok()
+        });
+        planned.extend(self.plan_group_offsets(group, targets).await?);
+        Ok(planned)
+    }
+
+    /// Sets start offsets and discards the partitions' acknowledgements and delivery counts. A missing group is
+    /// created. A group with members fails with NON_EMPTY_GROUP.
+    pub async fn alter_share_group_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Each<TopicPartition, ()>, AdminError> {
+        let call = Call::new("alter_share_group_offsets", coordinator_moves);
+        let build = |_: &[String], _| {
+            let topics = by_topic(offsets.keys()).into_iter().map(|(topic_name, partitions)| {
+                let partitions = partitions.into_iter().map(|partition_index| alter::Partition {
+                    partition_index,
+                    start_offset: offsets[&key(&topic_name, partition_index)],
+                    ..Default::default()
+                });
+                alter::Topic { partitions: partitions.collect(), topic_name, ..Default::default() }
+            });
+            Ok(AlterShareGroupOffsetsRequest { group_id: group.into(), topics: topics.collect(), ..Default::default() })
+        };
+        self.for_group(call, group, build, |response: wire::AlterShareGroupOffsetsResponse| {
+            let mut results = unanswered(call, offsets.keys());
+            for topic in &response.responses {
+                for it in &topic.partitions {
+                    let result = part(it.error_code, it.error_message.as_ref(), ())?;
+                    results.insert(key(&topic.topic_name, it.partition_index), result);
+                }
+            }
+            answer(response.error_code, response.error_message.as_ref(), results)
+        })
+        .await
+    }
+
+    /// Deletes the state of a share group for whole topics. A group with members fails with NON_EMPTY_GROUP.
+    pub async fn delete_share_group_offsets(
+        &self,
+        group: &str,
+        topics: &[String],
+    ) -> Result<Each<String, ()>, AdminError> {
+        let call = Call::new("delete_share_group_offsets", coordinator_moves);
+        let build = |_: &[String], _| {
+            let topics = topics.iter().map(|name| delete::Topic { topic_name: name.into(), ..Default::default() });
+            Ok(DeleteShareGroupOffsetsRequest {
+                group_id: group.into(),
+                topics: topics.collect(),
+                ..Default::default()
+            })
+        };
+        self.for_group(call, group, build, |response: wire::DeleteShareGroupOffsetsResponse| {
+            let mut results = unanswered(call, topics.iter());
+            for it in &response.responses {
+                let result = answer(it.error_code, it.error_message.as_ref(), ()).map_err(refused_error);
+                results.insert(it.topic_name.to_string(), result);
+            }
+            answer(response.error_code, response.error_message.as_ref(), results)
+        })
+        .await
+    }
+}
+
+fn unanswered<'a, K: Clone + Ord + 'a>(call: Call, keys: impl Iterator<Item = &'a K>) -> Each<K, ()> {
+    keys.map(|key| (key.clone(), Err(AdminError::Unanswered(call.name)))).collect()
+}
+
+/// The result of one partition. If its share coordinator is moving, the outer error makes the call retry.
+fn part<V>(code: i16, message: Option<&Str>, value: V) -> Answer<Result<V, AdminError>> {
+    match answer(code, message, value) {
+        Err(error) if coordinator_moves(error.0) => Err(error),
+        result => Ok(result.map_err(refused_error)),
+    }
+}
+
+fn offsets(group: &listed::Group) -> (String, Answer<Each<TopicPartition, ShareOffset>>) {
+    let mut found = Each::new();
+    for topic in &group.topics {
+        for it in &topic.partitions {
+            let offset = ShareOffset {
+                start_offset: (it.start_offset >= 0).then_some(it.start_offset),
+                leader_epoch: (it.leader_epoch >= 0).then_some(it.leader_epoch),
+                lag: (it.lag >= 0).then_some(it.lag),
+            };
+            let result = answer(it.error_code, it.error_message.as_ref(), offset).map_err(refused_error);
+            found.insert(key(&topic.topic_name, it.partition_index), result);
+        }
+    }
+    (group.group_id.to_string(), answer(group.error_code, group.error_message.as_ref(), found))
+}
+
+fn description(group: described::Group) -> (String, Answer<GroupDescription>) {
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.iter();
+        GroupMember {
+            assignment: topics.flat_map(|it| it.partitions.iter().map(|&index| key(&it.topic_name, index))).collect(),
+            member_id: member.member_id.into(),
+            instance_id: None,
+            client_id: member.client_id.into(),
+            host: member.client_host.into(),
+            target: None,
+            epoch: Some(member.member_epoch),
+            upgraded: None,
+            subscription: member.subscribed_topic_names.into_iter().map(Into::into).collect(),
+            metadata: Bytes::new(),
+        }
+    });
+    let description = GroupDescription {
+        group_id: group.group_id.into(),
+        kind: GroupKind::Share,
+        state: group.group_state.into(),
+        protocol_type: "share".to_owned(),
+        assignor: group.assignor_name.into(),
+        coordinator: None,
+        members: members.collect(),
+        epoch: Some(group.group_epoch),
+        assignment_epoch: Some(group.assignment_epoch),
+    };
+    (description.group_id.clone(), answer(group.error_code, group.error_message.as_ref(), description))
+}

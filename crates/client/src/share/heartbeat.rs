@@ -1,0 +1,147 @@
+//! Membership in a share group. Unlike KIP-848 it has no revocation: a new assignment applies at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use types::{ErrorCode, Str};
+use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+
+use super::{Assignment, LEAVE_TIMEOUT, Member, Topics};
+use crate::cluster::{Backoff, refusal_of};
+use crate::consumer::ConsumerError;
+use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
+
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+/// The coordinator assigns a partition only after it has initialized its state. So heartbeats start at this interval
+/// after a new subscription, and slow down to the group's interval.
+const FIRST_INTERVAL: Duration = Duration::from_millis(25);
+/// How often a member that has left checks whether the application polls again.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+struct Heartbeats {
+    member: Arc<Member>,
+    link: CoordinatorLink,
+    assignment: watch::Sender<Assignment>,
+    epoch: i32,
+    /// The subscription that the coordinator has confirmed.
+    confirmed: Option<Topics>,
+    /// Heartbeats since the subscription was confirmed.
+    successes: u32,
+    failures: u32,
+}
+
+/// Runs until the consumer drops the sender of `topics`, and then leaves the group.
+pub(super) async fn run(
+    member: Arc<Member>,
+    mut topics: watch::Receiver<Topics>,
+    assignment: watch::Sender<Assignment>,
+) {
+    let link = CoordinatorLink { cluster: member.cluster.clone(), group: member.group_id.as_str().into() };
+    let mut task =
+        Heartbeats { member, link, assignment, epoch: JOIN_EPOCH, confirmed: None, successes: 0, failures: 0 };
+    loop {
+        let subscription = topics.borrow_and_update().clone();
+        let is_stalled = task.member.last_poll.lock().elapsed() > task.member.config.max_poll_interval;
+        let pause = if subscription.is_empty() || is_stalled {
+            task.leave().await;
+            IDLE_INTERVAL
+        } else {
+            task.heartbeat(subscription).await
+        };
+        if matches!(timeout(pause, topics.changed()).await, Ok(Err(_))) {
+            return task.leave().await;
+        }
+    }
+}
+
+impl Heartbeats {
+    /// Sends one heartbeat, and returns the time until the next.
+    async fn heartbeat(&mut self, topics: Topics) -> Duration {
+        // After a failure the topics are sent again, which makes the coordinator repeat the assignment.
+        let is_full = self.confirmed.take().as_ref() != Some(&topics);
+        let response = match self.send(self.epoch, is_full.then_some(&topics)).await {
+            Ok(response) => response,
+            Err(error) => {
+                let is_fenced = match error.code() {
+                    Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => true,
+                    Some(ErrorCode::GroupIdNotFound) => self.epoch != JOIN_EPOCH,
+                    _ => false,
+                };
+                if is_fenced {
+                    self.reset();
+                } else if !is_retriable(&error) {
+                    self.assignment.send_modify(|it| *it = Err(error));
+                }
+                self.failures = self.failures.saturating_add(1);
+                return self.member.cluster.retry_pause(self.failures);
+            }
+        };
+        if response.assignment.is_some() || self.assignment.borrow().is_err() {
+            let assigned = response.assignment.unwrap_or_default().topic_partitions.into_iter();
+            let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();
+            self.assignment.send_modify(|it| *it = Ok(assigned));
+        }
+        (self.epoch, self.confirmed, self.failures) = (response.member_epoch, Some(topics), 0);
+        self.successes = if is_full { 1 } else { self.successes.saturating_add(1) };
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64).max(FIRST_INTERVAL);
+        Backoff::new(FIRST_INTERVAL, interval).pause(self.successes, self.member.cluster.random()).min(interval)
+    }
+
+    async fn leave(&mut self) {
+        if self.epoch == JOIN_EPOCH {
+            return;
+        }
+        self.reset();
+        let attempts = async {
+            while self.send(LEAVE_EPOCH, None).await.is_err_and(|error| is_retriable(&error)) {
+                sleep(self.member.cluster.retry_pause(1)).await;
+            }
+        };
+        let _ = timeout(LEAVE_TIMEOUT, attempts).await;
+    }
+
+    fn reset(&mut self) {
+        (self.epoch, self.confirmed) = (JOIN_EPOCH, None);
+        self.assignment.send_modify(|it| *it = Ok(BTreeMap::new()));
+    }
+
+    async fn send(&self, epoch: i32, topics: Option<&Topics>) -> Result<ShareGroupHeartbeatResponse, ConsumerError> {
+        let rack = &self.member.config.client_rack;
+        let request = ShareGroupHeartbeatRequest {
+            group_id: self.member.group_id.clone(),
+            member_id: self.member.id.clone(),
+            member_epoch: epoch,
+            rack_id: (topics.is_some() && !rack.is_empty()).then(|| rack.into()),
+            subscribed_topic_names: topics.map(|topics| topics.iter().map(Str::from).collect()),
+            ..Default::default()
+        };
+        let (code, message) = match self.link.send(&request, i16::MAX, self.link.request_timeout()).await {
+            Ok(response) => match refusal_of(response.error_code, response.error_message.as_ref()) {
+                Some(error) => error,
+                None => return Ok(response),
+            },
+            Err(CoordinatorError::Request(error)) => return Err(error.into()),
+            Err(CoordinatorError::NotFound { code, message, .. }) => (code, message),
+        };
+        if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
+            self.link.forget();
+        }
+        let remedy = "share groups are off: upgrade the feature `share.version` to 1 or more";
+        let message = if code == ErrorCode::UnsupportedVersion { Some(remedy.to_owned()) } else { message };
+        Err(self.member.group_error(code, message))
+    }
+}
+
+/// True for errors that the consumer retries without reporting them.
+pub(super) fn is_retriable(error: &ConsumerError) -> bool {
+    match error {
+        ConsumerError::Request(error) => error.is_retriable(),
+        other => other.code().is_some_and(|code| {
+            code == ErrorCode::FencedStateEpoch || (code != ErrorCode::CorruptMessage && code.is_retriable())
+        }),
+    }
+}

@@ -1,0 +1,284 @@
+//! The share consumer (KIP-932): reads topics as a queue, and acknowledges each record by itself.
+//!
+//! ```text
+//!  heartbeat.rs ──assignment──▶ ShareConsumer::poll ──fetch──▶ session.rs, one task for each broker
+//!                                        │                         ▲
+//!                                        └──▶ ShareRecord ──accept, release, reject, renew
+//! ```
+//!
+//! Only `poll` starts a fetch, because a record's acquisition lock runs from the moment it is fetched.
+
+mod acknowledgements;
+mod acquired;
+mod heartbeat;
+mod record;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+use types::{ErrorCode, NodeId, Str, TopicPartition, Uuid};
+
+pub use record::ShareRecord;
+
+use crate::cluster::{Cluster, Interest, Metadata};
+use crate::config::{ConfigError, ShareConsumerConfig};
+use crate::connection::ServerKind;
+use crate::consumer::ConsumerError;
+use session::{Command, Fetch, FetchResult};
+
+/// The timeout of `close` for leaving the group. After it, the member's session expires at the coordinator.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A topic id and a partition index.
+type PartitionId = (Uuid, i32);
+/// Partitions with their topic names.
+type Partitions = BTreeMap<PartitionId, TopicPartition>;
+type Topics = BTreeSet<Arc<str>>;
+/// The partitions of this member by topic id, or the reason why it cannot join.
+type Assignment = Result<BTreeMap<Uuid, Vec<i32>>, ConsumerError>;
+
+/// Acknowledgements failed, or their result is unknown. The records may be delivered again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("acknowledgements failed, so records may be delivered again: {}", list(partitions))]
+#[non_exhaustive]
+pub struct AcknowledgeError {
+    /// The first error of each partition. INVALID_RECORD_STATE means that an acquisition lock had ended.
+    pub partitions: BTreeMap<TopicPartition, ErrorCode>,
+}
+
+fn list(partitions: &BTreeMap<TopicPartition, ErrorCode>) -> String {
+    partitions.iter().map(|(partition, code)| format!("{partition}: {code}")).collect::<Vec<_>>().join("; ")
+}
+
+/// The state that the consumer and its tasks share.
+#[derive(Debug)]
+struct Member {
+    config: ShareConsumerConfig,
+    cluster: Cluster,
+    group_id: Str,
+    id: Str,
+    last_poll: Mutex<Instant>,
+    /// Acknowledgement errors since the last commit.
+    failures: Mutex<BTreeMap<TopicPartition, ErrorCode>>,
+}
+
+impl Member {
+    fn fail(&self, partition: &TopicPartition, code: ErrorCode) {
+        self.failures.lock().entry(partition.clone()).or_insert(code);
+    }
+
+    fn group_error(&self, code: ErrorCode, message: Option<String>) -> ConsumerError {
+        ConsumerError::Group { group: self.config.group_id.clone(), code, message }
+    }
+}
+
+/// The consumer's side of a session task. Dropping it closes the session.
+#[derive(Debug)]
+struct SessionHandle {
+    commands: mpsc::UnboundedSender<Command>,
+    is_fetching: bool,
+}
+
+impl Drop for SessionHandle {
+    fn drop(&mut self) {
+        let _ = self.commands.send(Command::Close(oneshot::channel().0));
+    }
+}
+
+/// A member of a share group. Delivery is at least once, and there is no order between batches.
+///
+/// The group's `share.auto.offset.reset` sets where a new group starts; the default is the end of the log.
+///
+/// ```
+/// # async fn example(servers: &str) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use vltava_client::{ShareConsumer, ShareConsumerConfig};
+///
+/// let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(servers, "workers"))?;
+/// consumer.subscribe(["jobs"]);
+/// for record in consumer.poll(Duration::from_secs(1)).await? {
+///     if record.value.is_some() { record.accept() } else { record.reject() }
+/// }
+/// consumer.close().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct ShareConsumer {
+    member: Arc<Member>,
+    topics: watch::Sender<Topics>,
+    assignment: watch::Receiver<Assignment>,
+    metadata: watch::Receiver<Arc<Metadata>>,
+    heartbeats: JoinHandle<()>,
+    sessions: BTreeMap<NodeId, SessionHandle>,
+    /// Holds at most one result of each session.
+    results: mpsc::UnboundedReceiver<FetchResult>,
+    result_sender: mpsc::UnboundedSender<FetchResult>,
+    /// An error that came together with records. The next poll returns it.
+    error: Option<ConsumerError>,
+}
+
+impl ShareConsumer {
+    /// Creates a consumer, which joins the group when it subscribes. Call this within a tokio runtime.
+    pub fn new(config: ShareConsumerConfig) -> Result<ShareConsumer, ConfigError> {
+        config.check()?;
+        let (client, creates_topics) = (&config.client, config.allow_auto_create_topics);
+        let cluster = Cluster::new(client, &client.bootstrap_servers, ServerKind::Broker, creates_topics);
+        let member = Arc::new(Member {
+            group_id: Str::from(&config.group_id),
+            id: Uuid::from_random(cluster.random().next_16()).to_string().into(),
+            last_poll: Mutex::new(Instant::now()),
+            failures: Mutex::default(),
+            config,
+            cluster,
+        });
+        let (topics, subscription) = watch::channel(Topics::new());
+        let (assigned, assignment) = watch::channel(Ok(BTreeMap::new()));
+        let (result_sender, results) = mpsc::unbounded_channel();
+        Ok(ShareConsumer {
+            heartbeats: tokio::spawn(heartbeat::run(member.clone(), subscription, assigned)),
+            metadata: member.cluster.metadata_changes(),
+            member,
+            topics,
+            assignment,
+            sessions: BTreeMap::new(),
+            results,
+            result_sender,
+            error: None,
+        })
+    }
+
+    /// Replaces the subscription. With no topics the member leaves the group.
+    pub fn subscribe<T: AsRef<str>>(&mut self, topics: impl IntoIterator<Item = T>) {
+        let topics: Topics = topics.into_iter().map(|topic| Arc::from(topic.as_ref())).collect();
+        self.member.cluster.set_interest(Interest::Topics(topics.iter().map(|it| (it.clone(), None)).collect()));
+        self.topics.send_replace(topics);
+    }
+
+    /// The partitions that this member fetches from. Other members may have the same ones.
+    pub fn assignment(&self) -> BTreeSet<TopicPartition> {
+        self.assigned(&self.member.cluster.metadata()).unwrap_or_default().into_values().collect()
+    }
+
+    /// Returns the records of one fetch, or none after `timeout`. It is cancel safe, and may be called after an error.
+    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ShareRecord>, ConsumerError> {
+        self.poll_at_most(usize::MAX, timeout).await
+    }
+
+    /// Like [`poll`](Self::poll), with a lower `max.poll.records` for the fetches that this call starts.
+    pub async fn poll_at_most(
+        &mut self,
+        max_records: usize,
+        timeout: Duration,
+    ) -> Result<Vec<ShareRecord>, ConsumerError> {
+        let mut timeout = std::pin::pin!(sleep(timeout));
+        loop {
+            *self.member.last_poll.lock() = Instant::now();
+            if self.error.is_none() && self.results.is_empty() {
+                self.error = self.start_fetches(max_records.clamp(1, self.member.config.max_poll_records)).err();
+            }
+            if self.error.is_some() {
+                // The tasks must run even if the caller polls in a loop and every poll fails.
+                tokio::task::yield_now().await;
+            }
+            if let Some(error) = self.error.take() {
+                return Err(error);
+            }
+            tokio::select! {
+                biased;
+                Some(result) = self.results.recv() => {
+                    self.sessions.entry(result.node).and_modify(|session| session.is_fetching = false);
+                    self.error = result.error;
+                    if !result.records.is_empty() {
+                        return Ok(result.records);
+                    }
+                }
+                () = &mut timeout => return Ok(Vec::new()),
+                Ok(()) = self.assignment.changed() => {}
+                Ok(()) = self.metadata.changed() => {}
+                () = sleep(self.member.config.max_poll_interval / 2) => {}
+            }
+        }
+    }
+
+    /// Waits until the brokers have stored all acknowledgements so far. Returns the failures since the last commit.
+    pub async fn commit(&mut self) -> Result<(), AcknowledgeError> {
+        self.flush(Command::Commit).await
+    }
+
+    /// Commits, releases the records that have no acknowledgement, and leaves the group.
+    pub async fn close(mut self) -> Result<(), AcknowledgeError> {
+        let result = self.flush(Command::Close).await;
+        drop(self.topics);
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.heartbeats).await;
+        result
+    }
+
+    async fn flush(&mut self, command: fn(oneshot::Sender<()>) -> Command) -> Result<(), AcknowledgeError> {
+        let mut completions = Vec::new();
+        for session in self.sessions.values() {
+            let (done, completion) = oneshot::channel();
+            let _ = session.commands.send(command(done));
+            completions.push(completion);
+        }
+        for completion in completions {
+            let _ = completion.await;
+        }
+        let partitions = std::mem::take(&mut *self.member.failures.lock());
+        if partitions.is_empty() { Ok(()) } else { Err(AcknowledgeError { partitions }) }
+    }
+
+    /// Resolves the topic ids of the assignment, and requests metadata if one is unknown.
+    fn assigned(&self, metadata: &Metadata) -> Result<Partitions, ConsumerError> {
+        let (topics, assignment) = (self.topics.borrow(), self.assignment.borrow());
+        if topics.is_empty() {
+            return Err(ConsumerError::WrongUse("the share consumer has no topics: subscribe first".to_owned()));
+        }
+        let assignment = assignment.as_ref().map_err(ConsumerError::clone)?;
+        let mut partitions = Partitions::new();
+        for name in topics.iter() {
+            let Some(topic) = metadata.topic(name) else { continue };
+            if topic.error != ErrorCode::None && !topic.error.is_retriable() {
+                self.member.cluster.refresh();
+                return Err(ConsumerError::Topic { topic: name.to_string(), code: topic.error });
+            }
+            for &index in assignment.get(&topic.id).into_iter().flatten() {
+                partitions.insert((topic.id, index), TopicPartition::new(name.clone(), index));
+            }
+        }
+        if partitions.len() < assignment.values().map(Vec::len).sum::<usize>() {
+            self.member.cluster.refresh();
+        }
+        Ok(partitions)
+    }
+
+    /// Starts a fetch at each leader that has none in flight.
+    fn start_fetches(&mut self, max_records: usize) -> Result<(), ConsumerError> {
+        let metadata = self.metadata.borrow_and_update().clone();
+        let mut by_leader: BTreeMap<NodeId, Partitions> = BTreeMap::new();
+        for (id, partition) in self.assigned(&metadata)? {
+            match metadata.leader(&partition.topic, partition.partition) {
+                Some((leader, _)) => drop(by_leader.entry(leader).or_default().insert(id, partition)),
+                None => self.member.cluster.refresh(),
+            }
+        }
+        for (node, partitions) in by_leader {
+            let session = self.sessions.entry(node).or_insert_with(|| {
+                let (commands, received) = mpsc::unbounded_channel();
+                tokio::spawn(session::run(self.member.clone(), node, received, self.result_sender.clone()));
+                SessionHandle { commands, is_fetching: false }
+            });
+            if !std::mem::replace(&mut session.is_fetching, true) {
+                let fetch = Fetch { partitions, max_records, commands: session.commands.clone() };
+                let _ = session.commands.send(Command::Fetch(fetch));
+            }
+        }
+        Ok(())
+    }
+}

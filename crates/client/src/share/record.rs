@@ -1,0 +1,89 @@
+//! A record that a share consumer has acquired, and the ways to acknowledge it.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use types::TopicPartition;
+
+use super::PartitionId;
+use super::acknowledgements::AcknowledgeType;
+use super::session::Command;
+use crate::consumer::ConsumerRecord;
+
+/// What the records of one partition in one response have in common.
+#[derive(Debug)]
+pub(super) struct Acquisition {
+    pub(super) id: PartitionId,
+    pub(super) partition: TopicPartition,
+    /// The number of the fetch. It distinguishes two deliveries of one record.
+    pub(super) serial: u64,
+    pub(super) lock_timeout: Duration,
+    pub(super) commands: mpsc::UnboundedSender<Command>,
+}
+
+/// A record that is locked for this member. Dropping it releases it, so an error or a panic never loses a record.
+///
+/// It may be moved to another task. Acknowledgements are sent in the background, and
+/// [`ShareConsumer::commit`](crate::ShareConsumer::commit) waits for their results.
+#[derive(Debug)]
+#[must_use = "a record that is not accepted or rejected is delivered again"]
+pub struct ShareRecord {
+    pub(super) record: ConsumerRecord,
+    pub(super) delivery_count: i16,
+    pub(super) acquisition: Arc<Acquisition>,
+    /// Sent when the record is dropped.
+    pub(super) outcome: AcknowledgeType,
+}
+
+impl ShareRecord {
+    /// How often the group has acquired this record. It is 1 for the first delivery.
+    pub fn delivery_count(&self) -> i16 {
+        self.delivery_count
+    }
+
+    /// The duration of the acquisition lock, counted from the fetch or the last renewal.
+    pub fn lock_timeout(&self) -> Duration {
+        self.acquisition.lock_timeout
+    }
+
+    /// Marks the record as processed.
+    pub fn accept(mut self) {
+        self.outcome = AcknowledgeType::Accept;
+    }
+
+    /// Returns the record for another attempt. At the group's delivery limit this has the effect of `reject`.
+    pub fn release(mut self) {
+        self.outcome = AcknowledgeType::Release;
+    }
+
+    /// Ends delivery without success. The record goes to the group's dead letter topic, if there is one.
+    pub fn reject(mut self) {
+        self.outcome = AcknowledgeType::Reject;
+    }
+
+    /// Restarts the acquisition lock (KIP-1222).
+    pub fn renew(&self) {
+        self.send(AcknowledgeType::Renew);
+    }
+
+    fn send(&self, kind: AcknowledgeType) {
+        // A closed session has released its records.
+        let _ = self.acquisition.commands.send(Command::Acknowledge(self.acquisition.clone(), self.offset, kind));
+    }
+}
+
+impl Deref for ShareRecord {
+    type Target = ConsumerRecord;
+
+    fn deref(&self) -> &ConsumerRecord {
+        &self.record
+    }
+}
+
+impl Drop for ShareRecord {
+    fn drop(&mut self) {
+        self.send(self.outcome);
+    }
+}

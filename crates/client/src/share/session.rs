@@ -1,0 +1,300 @@
+//! The share session with one broker: a task that sends one ShareFetch or ShareAcknowledge at a time.
+//!
+//! A session ends with its connection, and the broker then releases its records. Acknowledgements are therefore never
+//! retried: they fail, and the records are delivered again.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+use types::{ErrorCode, NodeId, Offset, Str, Uuid};
+use wire::share_fetch_request::ForgottenTopicsData;
+use wire::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
+
+use super::acknowledgements::{AcknowledgeType, Acknowledgements};
+use super::heartbeat::is_retriable;
+use super::record::{Acquisition, ShareRecord};
+use super::{Member, PartitionId, Partitions, acquired};
+use crate::cluster::{Backoff, Node, Purpose, refusal_of};
+use crate::connection::{Connection, RequestError};
+use crate::consumer::ConsumerError;
+
+const OPEN_EPOCH: i32 = 0;
+const CLOSE_EPOCH: i32 = -1;
+/// How long acknowledgements wait for a fetch that can carry them.
+const LINGER: Duration = Duration::from_millis(20);
+/// The pause after a failed fetch. It doubles up to `retry.backoff.ms`.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+/// The queue of commands is bounded by the records that the application holds.
+#[derive(Debug)]
+pub(super) enum Command {
+    Fetch(Fetch),
+    Acknowledge(Arc<Acquisition>, Offset, AcknowledgeType),
+    Commit(oneshot::Sender<()>),
+    Close(oneshot::Sender<()>),
+}
+
+#[derive(Debug)]
+pub(super) struct Fetch {
+    pub(super) partitions: Partitions,
+    pub(super) max_records: usize,
+    /// Where the records send their acknowledgements.
+    pub(super) commands: mpsc::UnboundedSender<Command>,
+}
+
+#[derive(Debug)]
+pub(super) struct FetchResult {
+    pub(super) node: NodeId,
+    pub(super) records: Vec<ShareRecord>,
+    pub(super) error: Option<ConsumerError>,
+}
+
+struct Session {
+    member: Arc<Member>,
+    node: NodeId,
+    state: State,
+    fetches: u64,
+    failures: u32,
+}
+
+/// What ends with the broker's session.
+#[derive(Default)]
+struct State {
+    connection: Option<Connection>,
+    epoch: i32,
+    partitions: Partitions,
+    /// The records that the application holds, each with the serial of its latest delivery.
+    held: foldhash::HashMap<(PartitionId, Offset), u64>,
+    pending: Acknowledgements,
+    /// They get a request of their own: a group may forbid them, and a partition's acknowledgements fail together.
+    renewals: Acknowledgements,
+}
+
+pub(super) async fn run(
+    member: Arc<Member>,
+    node: NodeId,
+    mut commands: mpsc::UnboundedReceiver<Command>,
+    results: mpsc::UnboundedSender<FetchResult>,
+) {
+    let mut session = Session { member, node, state: State::default(), fetches: 0, failures: 0 };
+    let mut flush_at = None;
+    loop {
+        let command = if session.state.pending.is_empty() && session.state.renewals.is_empty() {
+            flush_at = None;
+            Ok(commands.recv().await)
+        } else {
+            timeout_at(*flush_at.get_or_insert_with(|| Instant::now() + LINGER), commands.recv()).await
+        };
+        match command {
+            Err(_) => session.flush().await,
+            Ok(Some(Command::Acknowledge(of, offset, kind))) => session.add(&of, offset, kind),
+            Ok(Some(Command::Fetch(fetch))) => drop(results.send(session.fetch(fetch).await)),
+            Ok(Some(Command::Commit(done))) => {
+                session.flush().await;
+                let _ = done.send(());
+            }
+            Ok(Some(Command::Close(done))) => {
+                let pending = take(&mut session.state.pending);
+                session.acknowledge(pending, CLOSE_EPOCH, false).await;
+                let _ = done.send(());
+                return;
+            }
+            Ok(None) => return,
+        }
+    }
+}
+
+impl Session {
+    fn add(&mut self, of: &Acquisition, offset: Offset, kind: AcknowledgeType) {
+        if self.state.held.get(&(of.id, offset)) != Some(&of.serial) {
+            // The lock has ended, which has released the record. This must not acknowledge a later delivery.
+            if kind != AcknowledgeType::Release {
+                self.member.fail(&of.partition, ErrorCode::InvalidRecordState);
+            }
+        } else if kind == AcknowledgeType::Renew {
+            self.state.renewals.add(of, (offset, offset, kind));
+        } else {
+            self.state.held.remove(&(of.id, offset));
+            self.state.pending.add(of, (offset, offset, kind));
+        }
+    }
+
+    async fn flush(&mut self) {
+        for is_renewal in [true, false] {
+            let waiting = take(if is_renewal { &mut self.state.renewals } else { &mut self.state.pending });
+            if !waiting.is_empty() {
+                self.acknowledge(waiting, self.state.epoch, is_renewal).await;
+            }
+        }
+    }
+
+    async fn acknowledge(&mut self, mut sent: Acknowledgements, epoch: i32, is_renew_ack: bool) {
+        let Some(connection) = self.state.connection.clone() else {
+            return sent.fail(ErrorCode::ShareSessionNotFound, &self.member);
+        };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(self.member.group_id.clone()),
+            member_id: Some(self.member.id.clone()),
+            share_session_epoch: epoch,
+            is_renew_ack,
+            topics: sent.acknowledge_topics(),
+            ..Default::default()
+        };
+        let response = match connection.ask(&request).await {
+            // The broker is too old for renewals. Nothing was sent, so the session continues.
+            Err(RequestError::Inexpressible { .. }) => return sent.fail(ErrorCode::UnsupportedVersion, &self.member),
+            Err(error) => Err(error.into()),
+            Ok(response) => self.advance(response.error_code, response.error_message.as_ref()).map(|()| response),
+        };
+        match response {
+            Ok(response) => {
+                for topic in &response.responses {
+                    for it in &topic.partitions {
+                        sent.complete((topic.topic_id, it.partition_index), it.error_code, &self.member);
+                    }
+                }
+                sent.fail(ErrorCode::InvalidRecordState, &self.member);
+            }
+            Err(error) => {
+                sent.fail(error.code().unwrap_or(ErrorCode::NetworkException), &self.member);
+                self.reset(error.code());
+            }
+        }
+    }
+
+    /// Checks the top-level error of a response, and moves to the next session epoch.
+    fn advance(&mut self, code: i16, message: Option<&Str>) -> Result<(), ConsumerError> {
+        self.state.epoch = self.state.epoch.checked_add(1).unwrap_or(OPEN_EPOCH + 1);
+        refusal_of(code, message).map_or(Ok(()), |(code, message)| Err(self.member.group_error(code, message)))
+    }
+
+    /// Forgets the session. The next fetch opens a new one.
+    fn reset(&mut self, code: Option<ErrorCode>) {
+        let ended = take(&mut self.state);
+        for mut waiting in [ended.pending, ended.renewals] {
+            waiting.fail(code.unwrap_or(ErrorCode::NetworkException), &self.member);
+        }
+    }
+
+    async fn fetch(&mut self, fetch: Fetch) -> FetchResult {
+        // A partition in a ShareFetch joins the session, so acknowledgements of other partitions cannot go with it.
+        if !self.state.renewals.is_empty() || !self.state.pending.is_within(&fetch.partitions) {
+            self.flush().await;
+        }
+        let (records, errors) = match self.request_records(&fetch).await {
+            Ok(response) => self.read(fetch, response),
+            Err(error) => {
+                self.reset(error.code());
+                (Vec::new(), vec![error])
+            }
+        };
+        self.failures = if errors.is_empty() { 0 } else { self.failures.saturating_add(1) };
+        if let Some(error) = errors.first() {
+            tracing::debug!(node = self.node, %error, "share fetch failed");
+            let cluster = &self.member.cluster;
+            if self.failures > 1 {
+                cluster.refresh_stale()
+            } else {
+                cluster.refresh()
+            }
+            if records.is_empty() {
+                let backoff = Backoff::new(FIRST_RETRY_PAUSE, cluster.config().retry_backoff);
+                sleep(backoff.pause(self.failures, cluster.random())).await;
+            }
+        }
+        FetchResult { node: self.node, records, error: errors.into_iter().find(|error| !is_retriable(error)) }
+    }
+
+    async fn connection(&mut self) -> Result<Connection, RequestError> {
+        if let Some(connection) = self.state.connection.as_ref().filter(|it| !it.is_closed()) {
+            return Ok(connection.clone());
+        }
+        self.reset(None);
+        let cluster = &self.member.cluster;
+        let broker = cluster.broker(self.node, Purpose::Fetch)?;
+        // Waiting for the reconnect backoff here would delay the search for a new leader.
+        if broker.pauses_until().is_some() {
+            return Err(RequestError::Metadata(ErrorCode::LeaderNotAvailable));
+        }
+        let connection = cluster.connect(&broker, Instant::now() + cluster.config().request_timeout).await?;
+        Ok(self.state.connection.insert(connection).clone())
+    }
+
+    async fn request_records(&mut self, fetch: &Fetch) -> Result<ShareFetchResponse, ConsumerError> {
+        let connection = self.connection().await?;
+        let mut forgotten: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+        for id in self.state.partitions.keys().filter(|id| !fetch.partitions.contains_key(id)) {
+            forgotten.entry(id.0).or_default().push(id.1);
+        }
+        let config = &self.member.config;
+        let int32 = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
+        let request = ShareFetchRequest {
+            group_id: Some(self.member.group_id.clone()),
+            member_id: Some(self.member.id.clone()),
+            share_session_epoch: self.state.epoch,
+            max_wait_ms: i32::try_from(config.fetch_max_wait.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: int32(config.fetch_min_bytes),
+            max_bytes: int32(config.fetch_max_bytes),
+            max_records: int32(fetch.max_records),
+            batch_size: int32(fetch.max_records),
+            share_acquire_mode: config.acquire_mode as i8,
+            topics: self.state.pending.fetch_topics(&fetch.partitions),
+            forgotten_topics_data: forgotten
+                .into_iter()
+                .map(|(topic_id, partitions)| ForgottenTopicsData { topic_id, partitions, ..Default::default() })
+                .collect(),
+            ..Default::default()
+        };
+        let response = connection.ask(&request).await?;
+        self.advance(response.error_code, response.error_message.as_ref())?;
+        Ok(response)
+    }
+
+    fn read(&mut self, fetch: Fetch, response: ShareFetchResponse) -> (Vec<ShareRecord>, Vec<ConsumerError>) {
+        self.fetches += 1;
+        let mut sent = take(&mut self.state.pending);
+        let (mut records, mut errors) = (Vec::new(), Vec::new());
+        let lock_timeout = Duration::from_millis(response.acquisition_lock_timeout_ms.max(0) as u64);
+        let endpoints = response.node_endpoints.iter().map(|it| Node {
+            id: it.node_id,
+            host: it.host.to_string(),
+            port: it.port,
+            rack: it.rack.as_ref().map(Str::to_string),
+        });
+        for topic in response.responses {
+            for it in topic.partitions {
+                let id = (topic.topic_id, it.partition_index);
+                sent.complete(id, it.acknowledge_error_code, &self.member);
+                let Some(partition) = fetch.partitions.get(&id).cloned() else { continue };
+                let code = ErrorCode::from_code(it.error_code);
+                if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
+                    let (leader, epoch) = (it.current_leader.leader_id, it.current_leader.leader_epoch);
+                    self.member.cluster.leader_moved(&partition.topic, id.1, leader, epoch, endpoints.clone());
+                }
+                if code != ErrorCode::None {
+                    errors.push(ConsumerError::Partition { partition, code });
+                    continue;
+                }
+                let batches = it.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+                let found = acquired::read(&partition, batches, it.acquired_records, self.member.config.check_crcs);
+                let (serial, commands) = (self.fetches, fetch.commands.clone());
+                let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, commands });
+                errors.extend(found.error);
+                found.missing.into_iter().for_each(|range| self.state.pending.add(&acquisition, range));
+                for (record, delivery_count) in found.records {
+                    self.state.held.insert((id, record.offset), serial);
+                    let (acquisition, outcome) = (acquisition.clone(), AcknowledgeType::Release);
+                    records.push(ShareRecord { record, delivery_count, acquisition, outcome });
+                }
+            }
+        }
+        // The result is unknown for a partition that the response omits.
+        sent.fail(ErrorCode::InvalidRecordState, &self.member);
+        self.state.partitions = fetch.partitions;
+        (records, errors)
+    }
+}
