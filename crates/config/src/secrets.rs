@@ -115,14 +115,37 @@ fn url_secrets(value: &str) -> Vec<Range<usize>> {
     if !value.contains("://") {
         return Vec::new();
     }
-    let passwords = split(value, &['?']).filter_map(|(start, url)| {
-        let (scheme, rest) = url.split_once("://").filter(|(_, rest)| !is_host_with_properties(rest))?;
-        let (start, at) = (start + scheme.len() + "://".len(), rest.rfind('@')?);
-        Some(start + rest[..at].find(':')? + 1..start + at)
-    });
-    let parameters = split(value, &['?', '&', ';'])
-        .filter_map(|(start, parameter)| Some(start + after_secret_name(parameter, '=')?..start + parameter.len()));
-    passwords.chain(parameters).collect()
+    let mut found = Vec::new();
+    let mut next = 0;
+    while let Some(scheme) = value[next..].find("://") {
+        let start = next + scheme + "://".len();
+        let url = before_query(&value[start..]);
+        if let Some((colon, at)) = url.find(':').zip(url.rfind('@')).filter(|_| !is_host_with_properties(url)) {
+            found.push(start + colon + 1..start + at);
+        }
+        next = start + url.len();
+    }
+    // Only `;` ends a property before the query, and only `&` ends a parameter in it.
+    let query = value.find('?').unwrap_or(value.len());
+    let secret = |start: usize, text: &str| Some(start + after_secret_name(text, '=')?..start + text.len());
+    found.extend(split(value, &[';']).filter_map(|(start, text)| secret(start, text)).filter(|it| it.start <= query));
+    found.extend(split(&value[query..], &['&']).filter_map(|(start, text)| secret(query + start, text)));
+    found
+}
+
+/// Removes the query from a URL without its scheme. A `?` that may be in a password does not start the query.
+fn before_query(url: &str) -> &str {
+    let is_port = |port: &str| port.parse::<u16>().is_ok() || port.ends_with([']', '}']);
+    let is_address = |address: &str| address.rsplit_once(':').is_none_or(|(_, port)| is_port(port));
+    for (start, part) in split(url, &['?']) {
+        let (before, after) = url.split_at(start + part.len());
+        let host = part.rsplit_once('@').map(|(_, host)| host).or((start == 0).then_some(part));
+        let has_path = host.and_then(|host| host.split_once('/')).is_some_and(|(address, _)| is_address(address));
+        if (start == 0 && !part.contains(':')) || (has_path && after.matches(['=', '@']).next() != Some("@")) {
+            return before;
+        }
+    }
+    url
 }
 
 /// Recognizes JDBC's `host:1433;user=a@b`, whose `@` ends no password.
@@ -164,6 +187,13 @@ mod tests {
             ("url", "jdbc:x://db:1;user=a@b;pwd=<c@d>"),
             ("url", "postgresql://me:<p;w>@db/x"),
             ("url", "postgresql://me:<1;w=x>@db/x"),
+            ("url", "postgresql://me:<p?w>@db/x?user=a@b"),
+            ("url", "postgresql://me:<12?a=b>@db"),
+            ("url", "postgresql://me:<p/?a=b?>@db:1/x"),
+            ("url", "postgresql://me:<p@s/s?w>@db/x"),
+            ("url", "postgresql://me@db:1/x?password=<a?b;c>&d=e"),
+            ("url", "jdbc:x://db:1;password=<a?b&c>;d=e"),
+            ("url", "http://[::1]/x?mail=a@b"),
             ("url", "http://a/?next=http://me:<p>@b"),
             ("connection", "Name=a;AccountKey=<b==>;Endpoint=https://c"),
             ("login", "a.PlainLoginModule required username=<\"a\" password=\"b\";>"),
