@@ -130,13 +130,18 @@ impl ClassicTask {
                     self.membership.tell(Notice::Lost(code.to_string()));
                     return Some(Stay::Left);
                 }
-                Err(MemberError::Rejected(code)) => {
+                Err(MemberError::Rejected(
+                    code @ (ErrorCode::FencedInstanceId | ErrorCode::GroupAuthorizationFailed),
+                )) => {
                     self.forget_membership(true);
                     self.membership.tell(Notice::Failed(self.membership.refused(code, None)));
                     return Some(Stay::Left);
                 }
                 // The coordinator has moved, loads, or cannot be reached: it is found again and asked soon.
-                Err(MemberError::Retriable(_) | MemberError::Failed(_)) => {
+                Err(error) => {
+                    if matches!(error, MemberError::Rejected(_)) {
+                        self.membership.forget_coordinator();
+                    }
                     next = Instant::now()
                         + self.membership.cluster.retry_pause(1).min(self.membership.config.heartbeat_interval);
                 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_client::{ClassicMember, ClientConfig, CoordinatorLink, ErrorCode, MemberError};
+use vltava_client::{ClassicMember, ClientConfig, Consumer, ConsumerConfig, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
+use crate::scripted::ScriptedBroker;
 use crate::subject::{Subject, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,4 +77,19 @@ async fn fenced_member_is_rejected_and_does_not_remove_its_successor() {
     assert_eq!(new.sync(&joined, Vec::new()).await.unwrap(), "payload");
     new.leave("test").await.unwrap();
     assert!(matches!(new.sync(&joined, Vec::new()).await, Err(MemberError::Lost(_))));
+}
+
+#[tokio::test]
+async fn consumer_retries_a_heartbeat_after_an_unexpected_error() {
+    let broker = ScriptedBroker::start(&[]).await;
+    let fatal = ErrorCode::GroupAuthorizationFailed;
+    broker.fail_heartbeats(&[ErrorCode::UnknownServerError, ErrorCode::InvalidRequest, fatal]);
+    let mut consumer = Consumer::new(ConsumerConfig::new(broker.address.as_str()).group_id("g")).unwrap();
+    consumer.subscribe(["t"]).unwrap();
+    let error = loop {
+        if let Err(error) = consumer.poll(TIMEOUT).await {
+            break error;
+        }
+    };
+    assert_eq!(error.code(), Some(fatal), "{error}");
 }

@@ -22,7 +22,11 @@ use wire::{
 use crate::scripted_log::Log;
 
 /// The versions that it speaks.
-const SPOKEN: [(ApiKey, i16); 7] = [
+const SPOKEN: [(ApiKey, i16); 11] = [
+    (ApiKey::FindCoordinator, 2),
+    (ApiKey::JoinGroup, 5),
+    (ApiKey::SyncGroup, 3),
+    (ApiKey::Heartbeat, 3),
     (ApiKey::Produce, 9),
     (ApiKey::Fetch, 11),
     (ApiKey::ListOffsets, 5),
@@ -66,6 +70,7 @@ struct State {
     log: Log,
     /// Is there a partition 1, which nobody leads?
     has_leaderless: bool,
+    heartbeat_errors: VecDeque<ErrorCode>,
 }
 
 /// What the broker knows of a producer.
@@ -111,6 +116,11 @@ impl ScriptedBroker {
     /// From now on there is a partition 1, which nobody leads.
     pub(crate) fn add_leaderless_partition(&self) {
         self.state.lock().has_leaderless = true;
+    }
+
+    /// The next heartbeats get these errors.
+    pub(crate) fn fail_heartbeats(&self, codes: &[ErrorCode]) {
+        self.state.lock().heartbeat_errors.extend(codes);
     }
 
     /// What has been written.
@@ -179,6 +189,23 @@ fn answer(frame: Bytes, state: &mut State) -> Bytes {
         ApiKey::OffsetForLeaderEpoch => {
             let request = OffsetForLeaderEpochRequest::decode(&mut body, version).expect("a question for an epoch");
             response_frame(correlation, api, version, &state.log.end_of_epoch(&request))
+        }
+        ApiKey::FindCoordinator => {
+            let (host, port) = ("127.0.0.1".into(), state.port.into());
+            let response = wire::FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
+            response_frame(correlation, api, version, &response)
+        }
+        // Every member is a follower without partitions.
+        ApiKey::JoinGroup => {
+            let request = wire::JoinGroupRequest::decode(&mut body, version).expect("a join request");
+            let (member_id, protocol_name) = ("follower".into(), Some(request.protocols[0].name.clone()));
+            let response = wire::JoinGroupResponse { generation_id: 1, member_id, protocol_name, ..Default::default() };
+            response_frame(correlation, api, version, &response)
+        }
+        ApiKey::SyncGroup => response_frame(correlation, api, version, &wire::SyncGroupResponse::default()),
+        ApiKey::Heartbeat => {
+            let error_code = state.heartbeat_errors.pop_front().map_or(0, |code| code.code());
+            response_frame(correlation, api, version, &wire::HeartbeatResponse { error_code, ..Default::default() })
         }
         other => panic!("{other} is not spoken"),
     };
