@@ -334,7 +334,9 @@ impl Fetcher {
                     return None;
                 }
                 match reset_spec(self.config.offset_reset) {
-                    Some(spec) => reading.position = Position::ToReset(spec),
+                    Some(spec) => {
+                        (reading.position, reading.reset_from) = (Position::ToReset(spec), Some(asked.offset))
+                    }
                     None => {
                         reading.not_before = Some(Instant::now() + self.cluster.retry_pause(1));
                         return Some(ConsumerError::OffsetOutOfRange { partition, offset: asked.offset });

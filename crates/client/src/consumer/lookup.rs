@@ -145,7 +145,7 @@ impl Consumer {
             }
             match outcomes.remove(partition) {
                 Some(Ok(ListedOffset { offset: Some(offset), leader_epoch, .. })) => {
-                    reading.position = Position::At { offset, epoch: leader_epoch };
+                    reading.reset_to(offset, leader_epoch);
                 }
                 // Nothing is as young as that: it begins with what comes.
                 Some(Ok(_)) => reading.position = Position::ToReset(OffsetSpec::Latest),

@@ -38,6 +38,7 @@ impl Consumer {
         let serial = self.serial;
         let reading = self.reading(partition)?;
         (reading.position, reading.serial, reading.not_before) = (position, serial, None);
+        reading.reset_from = None;
         self.untold.forget(partition);
         Ok(())
     }
@@ -67,6 +68,15 @@ impl Consumer {
             _ => None,
         });
         known.collect()
+    }
+
+    /// Returns what `auto.offset.reset` has skipped since the last call, usually because retention deleted it unread:
+    /// the assigned partition, the first skipped offset and the number of offsets.
+    pub fn take_skipped(&mut self) -> Vec<(TopicPartition, Offset, u64)> {
+        let skipped = self.readings.iter_mut().filter_map(|(partition, reading)| {
+            reading.skipped.take().map(|(first, count)| (partition.clone(), first, count))
+        });
+        skipped.collect()
     }
 
     /// How many records are to come before the end that this consumer can see, as of the last answer; `None` before the first.

@@ -53,6 +53,10 @@ pub(super) struct Reading {
     pub(super) not_before: Option<Instant>,
     /// The last position that was committed by itself.
     pub(super) committed: Option<Offset>,
+    /// The position before a reset by `auto.offset.reset` that is in progress.
+    pub(super) reset_from: Option<Offset>,
+    /// The first offset that such resets have skipped, and the number of skipped offsets.
+    pub(super) skipped: Option<(Offset, u64)>,
 }
 
 impl Reading {
@@ -70,6 +74,8 @@ impl Reading {
             is_in_doubt: false,
             not_before: None,
             committed: None,
+            reset_from: None,
+            skipped: None,
         }
     }
 
@@ -78,6 +84,15 @@ impl Reading {
         match self.position {
             Position::At { offset, .. } => Some(offset),
             _ => None,
+        }
+    }
+
+    /// Completes a reset, and counts the offsets that it skips.
+    pub(super) fn reset_to(&mut self, offset: Offset, epoch: Option<i32>) {
+        self.position = Position::At { offset, epoch };
+        if let Some(from) = self.reset_from.take().filter(|from| *from < offset) {
+            let (_, count) = self.skipped.get_or_insert((from, 0));
+            *count = count.saturating_add(offset.abs_diff(from));
         }
     }
 

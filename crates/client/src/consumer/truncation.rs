@@ -79,6 +79,7 @@ impl Consumer {
             self.untold.add(ConsumerError::Truncated { partition, position, end });
             return;
         };
+        reading.reset_from = end.is_none().then_some(position);
         tracing::warn!(partition = %doubt.partition, position, ?end, "log truncation detected: consumed records are no longer in the log");
         reading.serial = self.serial;
         reading.valid_in = doubt.leader_epoch;

@@ -14,7 +14,6 @@ mod at_least_once;
 mod control;
 mod errors;
 mod exactly_once;
-mod gaps;
 mod host;
 mod keys;
 mod offsets;

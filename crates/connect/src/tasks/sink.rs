@@ -17,7 +17,6 @@ use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, Rebal
 
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
-use super::gaps::Gaps;
 use super::host::{CommitRequest, Services, Start};
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
@@ -127,7 +126,6 @@ pub(super) struct Sink {
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
     active: ActiveTopics,
-    gaps: Gaps,
     /// The records that the task has not taken yet.
     batch: Vec<SinkRecord>,
     attempts: Attempts,
@@ -168,7 +166,6 @@ impl Sink {
             errors,
             active: ActiveTopics::new(control.owner.clone()),
             control,
-            gaps: Gaps::default(),
             batch: Vec::new(),
             attempts: Attempts::default(),
             retry_at: None,
@@ -290,10 +287,8 @@ impl Sink {
         let mut opened = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let offset = committed.remove(&partition).transpose().map_err(failed)?.flatten();
-            offset.iter().for_each(|committed| self.gaps.open(&partition, committed.offset));
             opened.push((partition, offset));
         }
-        self.gaps.report(&admin, &self.errors).await;
         self.member.open.extend(opened.clone());
         self.member.serve(self.task.open(&opened)).await?;
         self.schedule_wake();
@@ -307,13 +302,20 @@ impl Sink {
         }
         self.member.serve(self.task.close(&partitions)).await?;
         partitions.iter().for_each(|partition| drop(self.member.open.remove(partition)));
-        partitions.iter().for_each(|partition| self.gaps.close(partition));
         self.batch.retain(|record| self.member.open.contains_key(&record.origin.partition));
         self.schedule_wake();
         Ok(())
     }
 
+    fn report_deleted(&mut self) {
+        for (partition, offset, count) in self.member.consumer.take_skipped() {
+            let reason = "the records were deleted before the sink read them; raise the topic's retention";
+            self.errors.skipped(&format_args!("{partition} at offset {offset}"), count, reason);
+        }
+    }
+
     async fn receive(&mut self, records: ConsumerRecords) -> Result<()> {
+        self.report_deleted();
         if records.is_empty() {
             // Transaction markers advance the positions without records.
             let positions = self.member.consumer.positions();
@@ -323,7 +325,6 @@ impl Sink {
             return Ok(());
         }
         self.control.metrics.read.add(records.len() as u64);
-        self.gaps.note(records.iter().as_slice());
         let converted = self.convert_all(records).await;
         self.errors.flush().await?;
         if let Ok(event) = self.events.try_recv() {
@@ -444,7 +445,7 @@ impl Sink {
 
     /// Flushes the task and commits what it reports as safe. A commit that fails for now is repeated later.
     async fn commit(&mut self) -> Result<()> {
-        self.gaps.report(self.member.consumer.admin(), &self.errors).await;
+        self.report_deleted();
         let consumed = self.consumed();
         self.commit_at = None;
         if self.member.open.is_empty() {

@@ -162,9 +162,18 @@ async fn status_accounts_for_skipped_filtered_deleted_and_changed_records() {
     rig.world.status(TaskState::Paused).await;
     // A fetch that is still open may get some of these.
     rig.produce(1, &["skip"; 20]).await;
-    admin.delete_records([(partition, 23)]).await;
+    admin.delete_records([(partition.clone(), 23)]).await;
     task.resume();
     eventually("all are counted", async || detail("skipped_records") == Some(json!(23))).await;
+    for end in [26, 28, 30] {
+        rig.world.statuses.lock().clear();
+        task.pause();
+        rig.world.status(TaskState::Paused).await;
+        rig.produce(1, &["skip"; 2]).await;
+        admin.delete_records([(partition.clone(), end - 1)]).await;
+        task.resume();
+        eventually("a single one is counted", async || detail("skipped_records") == Some(json!(end - 1))).await;
+    }
     task.stop().await;
 
     rig.produce(1, &["yes", "no"]).await;
