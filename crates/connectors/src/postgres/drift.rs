@@ -22,12 +22,20 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause is this many times as long as the last check, so a large catalog is read less often.
 const PAUSE_FACTOR: u32 = 30;
 
-/// A longer `varchar` changes no value.
+/// A longer `varchar` changes no value. `$1` and `$2` pair each captured table with itself and with its partitions.
+///
+/// `ALTER COLUMN … TYPE … USING` changes both of the last two results: the column's version and the table's files.
+/// VACUUM FULL, CLUSTER and TRUNCATE change only the files. The version is the OID of the default if there is one,
+/// because VACUUM FULL changes `xmin` when it clears `atthasmissing`.
 const COLUMNS: &str = "
     SELECT attrelid, attnum, attname::text,
         format_type(atttypid, CASE WHEN atttypid <> 'varchar'::regtype THEN atttypmod END),
-        atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL
-    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY ($1) AND attnum > 0";
+        atthasdef OR atthasmissing OR attnotnull OR typdefault IS NOT NULL,
+        coalesce('d' || d.oid::text, a.xmin::text), files
+    FROM (SELECT root, sum(relfilenode::int8)::int8 AS files
+        FROM unnest($1::oid[], $2::oid[]) p (root, part) JOIN pg_class c ON c.oid = part GROUP BY root) f
+    JOIN pg_attribute a ON attrelid = root AND attnum > 0 JOIN pg_type t ON t.oid = atttypid
+    LEFT JOIN pg_attrdef d ON adrelid = attrelid AND adnum = attnum";
 
 /// Finds a partition that existed before it was attached. ATTACH PARTITION rewrites all its rows in `pg_attribute`,
 /// whereas PARTITION OF writes them in an earlier command than the row in `pg_inherits`.
@@ -36,27 +44,43 @@ const ATTACHED: &str = "SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = inh
         SELECT FROM pg_attribute a WHERE attrelid = inhrelid AND attnum > 0 AND NOT attisdropped
             AND a.xmin = i.xmin AND a.cmin::text::int8 < i.cmin::text::int8))";
 
+struct Column {
+    name: String,
+    kind: String,
+    version: String,
+    files: i64,
+}
+
+/// The hashes of a fingerprint, in their order.
+enum Part {
+    /// The names, columns and partitions.
+    Definitions,
+    Versions,
+    Files,
+}
+
 #[derive(Default)]
 struct State {
     tables: HashMap<u32, Listed>,
-    /// The name and type by table and column number.
-    columns: HashMap<(u32, i16), (String, String)>,
-    /// A hash of the name, columns and partitions of each captured table.
-    hashes: HashMap<u32, u64>,
+    /// By table and column number.
+    columns: HashMap<(u32, i16), Column>,
+    /// Each [`Part`] of each captured table.
+    hashes: HashMap<u32, [u64; 3]>,
 }
 
 impl State {
     /// Offsets store the result, so a change to `fact`'s format causes a false warning after an upgrade.
-    fn add_to_hash(&mut self, table: u32, fact: &str) {
+    fn add_to_hash(&mut self, table: u32, part: Part, fact: &str) {
         let digest = Md5::digest(format!("{table} {fact}"));
         let hash = digest[..8].iter().fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
-        *self.hashes.entry(table).or_default() ^= hash;
+        self.hashes.entry(table).or_default()[part as usize] ^= hash;
     }
 
     /// Covers the tables up to `max_oid`, so that a table created later does not change it.
     fn fingerprint(&self, max_oid: u32) -> String {
-        let hash = self.hashes.iter().filter(|(oid, _)| **oid <= max_oid).fold(0_u64, |all, (_, hash)| all ^ *hash);
-        format!("{max_oid}:{hash:x}")
+        let tables = self.hashes.iter().filter(|(oid, _)| **oid <= max_oid);
+        let hash = |part: usize| tables.clone().fold(0_u64, |all, (_, hashes)| all ^ hashes[part]);
+        format!("{max_oid}:{:x}:{:x}:{:x}", hash(0), hash(1), hash(2))
     }
 }
 
@@ -84,13 +108,17 @@ impl Drift {
     /// Warns if the tables have changed since `offset` was stored. Older offsets and Debezium's have no fingerprint.
     pub(super) fn check_stored(&self, offset: &SourceOffset) {
         let stored = offset.get(OFFSET_KEY).and_then(serde_json::Value::as_str).unwrap_or_default();
-        let max_oid = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok());
-        if max_oid.is_some_and(|max_oid| self.last.fingerprint(max_oid) != stored) {
-            self.warn(
-                "database",
-                "the captured tables, their columns or partitions changed while the task was stopped",
-            );
-        }
+        let Some(max_oid) = stored.split_once(':').and_then(|(oid, _)| oid.parse::<u32>().ok()) else { return };
+        let current = self.last.fingerprint(max_oid);
+        // An older fingerprint has only the first part.
+        let differs: Vec<bool> =
+            stored.split(':').zip(current.split(':')).skip(1).map(|(old, new)| old != new).collect();
+        let change = match differs[..] {
+            [true, ..] => "the captured tables, their columns or partitions changed",
+            [_, true, true] => "ALTER COLUMN may have rewritten the values of a captured table",
+            _ => return,
+        };
+        self.warn("database", &format!("{change} while the task was stopped"));
     }
 
     pub(super) async fn run(mut self) {
@@ -114,9 +142,12 @@ impl Drift {
     async fn compare(&mut self, tables: Vec<Listed>) -> Result<()> {
         let captured: HashSet<u32> = publication::captured(&tables, &self.settings)?.iter().map(|it| it.oid).collect();
         let mut next = State::default();
+        let (mut roots, mut parts) = (Vec::<u32>::new(), Vec::<u32>::new());
         for table in tables {
             for oid in table.ancestors.iter().chain([&table.oid]).filter(|oid| captured.contains(*oid)) {
-                next.add_to_hash(*oid, &format!("{} {}", table.oid, table.id()));
+                roots.push(*oid);
+                parts.push(table.oid);
+                next.add_to_hash(*oid, Part::Definitions, &format!("{} {}", table.oid, table.id()));
             }
             next.tables.insert(table.oid, table);
         }
@@ -139,19 +170,26 @@ impl Drift {
                 self.warn(&new.id(), "the partition was attached");
             }
         }
-        let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, (name, _))| (id.0, &**name)).collect();
-        for row in self.catalog.query(COLUMNS, &[&Vec::from_iter(captured)]).await? {
+        let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, column)| (id.0, &*column.name)).collect();
+        for row in self.catalog.query(COLUMNS, &[&roots, &parts]).await? {
             let id: (u32, i16) = (get(&row, 0)?, get(&row, 1)?);
-            let column: (String, String) = (get(&row, 2)?, get(&row, 3)?);
+            let column =
+                Column { name: get(&row, 2)?, kind: get(&row, 3)?, version: get(&row, 5)?, files: get(&row, 6)? };
             let change = match self.last.columns.get(&id) {
-                Some(old) => (*old != column).then_some("the column was renamed or retyped"),
-                None if names.contains(&(id.0, &*column.0)) => Some("the column was dropped and added again"),
+                Some(old) if old.name != column.name || old.kind != column.kind => {
+                    Some("the column was renamed or retyped")
+                }
+                Some(old) => (old.version != column.version && old.files != column.files)
+                    .then_some("ALTER COLUMN may have rewritten the column's values"),
+                None if names.contains(&(id.0, &*column.name)) => Some("the column was dropped and added again"),
                 None => get::<bool>(&row, 4)?.then_some("the column was added with a default"),
             };
             if let (Some(change), Some(table)) = (change, self.last.tables.get(&id.0)) {
-                self.warn(&format!("{}.{}", table.id(), column.0), change);
+                self.warn(&format!("{}.{}", table.id(), column.name), change);
             }
-            next.add_to_hash(id.0, &format!("{} {} {}", id.1, column.0, column.1));
+            next.add_to_hash(id.0, Part::Definitions, &format!("{} {} {}", id.1, column.name, column.kind));
+            next.add_to_hash(id.0, Part::Versions, &format!("{} {}", id.1, column.version));
+            next.add_to_hash(id.0, Part::Files, &format!("{} {}", id.1, column.files));
             next.columns.insert(id, column);
         }
         // Dropped columns stay known. A table has at most 1,600 column numbers.

@@ -242,3 +242,40 @@ async fn ddl_while_the_task_is_stopped_is_reported() {
         assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{ddl}");
     }
 }
+
+const REWRITTEN: &str = "CREATE TABLE t (id int PRIMARY KEY, n int); ALTER TABLE t ADD d int DEFAULT 1;
+    CREATE TABLE p (id int PRIMARY KEY, n int) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF p DEFAULT";
+
+#[tokio::test]
+async fn rewrite_with_the_same_type_is_reported_but_maintenance_is_not() {
+    let Some(mut fixture) = Fixture::new(REWRITTEN, &[("publish.via.partition.root", "true")]).await else { return };
+    let reported = |fixture: &Fixture| {
+        Vec::from_iter(fixture.host.warnings().messages().into_keys().filter(|key| key.ends_with("(DDL)")))
+    };
+    fixture.stream().await;
+    for sql in ["VACUUM FULL t, p, pg_attribute", "CLUSTER t USING t_pkey", "TRUNCATE t, p"] {
+        fixture.db.execute(sql).await;
+    }
+    fixture.start().await.unwrap();
+    fixture.db.execute("ALTER TABLE t ALTER d TYPE int USING d + 1; ALTER TABLE p ALTER n TYPE int USING n + 1").await;
+    testkit::eventually("both are reported", async || reported(&fixture).len() >= 2).await;
+    assert_eq!(reported(&fixture), ["public.p.n (DDL)", "public.t.d (DDL)"]);
+    // The stored offset is from before the rewrite.
+    fixture.start().await.unwrap();
+    assert!(fixture.host.warnings().messages()["database (DDL)"].contains("may have rewritten"));
+}
+
+#[tokio::test]
+async fn fingerprint_with_one_hash_is_still_compared() {
+    let Some(mut fixture) = Fixture::new(REWRITTEN, &[]).await else { return };
+    fixture.start().await.unwrap();
+    let mut batch = fixture.poll().await.unwrap();
+    let stored = batch.offsets[0].1.as_mut().unwrap().get_mut("ddl_fingerprint").unwrap();
+    *stored = Vec::from_iter(stored.as_str().unwrap().split(':').take(2)).join(":").into();
+    fixture.host.store(&batch);
+    for (sql, is_reported) in [("VACUUM FULL t", false), ("ALTER TABLE t ALTER n TYPE int8", true)] {
+        fixture.db.execute(sql).await;
+        fixture.start().await.unwrap();
+        assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{sql}");
+    }
+}
