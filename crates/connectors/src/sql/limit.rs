@@ -10,13 +10,22 @@ pub(super) enum Limit {
     /// Spaces beyond this many characters are removed. Other characters there are an error.
     Characters(usize),
     Bytes(usize),
+    /// White space beyond this many bytes is removed.
+    #[cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "only MySQL has such columns"))]
+    TextBytes(usize),
+    /// Zero bytes are appended up to this length.
+    #[cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "only MySQL has such columns"))]
+    Padded(usize),
+    /// All trailing spaces are removed, and other white space beyond this many characters.
+    #[cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "only MySQL has such columns"))]
+    Trimmed(usize),
     /// The digits after the point.
     Fraction(usize),
     /// How many of an interval's hours, minutes and seconds are kept.
     ClockFields(usize),
     /// An interval that keeps only years (1), or years and months (2).
     DateFields(usize),
-    /// The scale of `money`, which `lc_monetary` decides.
+    /// The scale of `money`, which `lc_monetary` decides, or of MySQL's `DOUBLE(M,D)`.
     Money(i32),
 }
 
@@ -25,9 +34,15 @@ impl Limit {
     pub(super) fn changes(self, value: &Value) -> bool {
         match value {
             Value::Null => false,
+            Value::Bytes(bytes) if let Limit::Padded(length) = self => bytes.len() < length,
             Value::Array(items) => items.iter().any(|item| self.changes(item)),
             // The text may be an array in PostgreSQL's syntax.
-            Value::String(text) if !matches!(self, Limit::Characters(_) | Limit::Bytes(_)) => {
+            Value::String(text)
+                if !matches!(
+                    self,
+                    Limit::Characters(_) | Limit::Bytes(_) | Limit::TextBytes(_) | Limit::Padded(_) | Limit::Trimmed(_)
+                ) =>
+            {
                 text.split(['{', '}', '"', ',']).any(|item| self.changes_text(item))
             }
             Value::String(text) => self.changes_text(text),
@@ -37,7 +52,10 @@ impl Limit {
 
     fn changes_text(self, text: &str) -> bool {
         match self {
-            Limit::Characters(kept) => text.ends_with(' ') && text.chars().count() > kept,
+            Limit::Characters(kept) => text.ends_with(char::is_whitespace) && text.chars().count() > kept,
+            Limit::TextBytes(kept) => text.ends_with(char::is_whitespace) && text.len() > kept,
+            Limit::Padded(length) => text.len() < length,
+            Limit::Trimmed(kept) => text.ends_with(' ') || Limit::Characters(kept).changes_text(text),
             // PostgreSQL's `"char"` has an octal escape for a byte outside ASCII.
             Limit::Bytes(1) if text.len() == 4 && text.starts_with('\\') => false,
             Limit::Bytes(kept) => text.len() > kept,

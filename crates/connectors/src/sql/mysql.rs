@@ -11,11 +11,16 @@ use tokio::sync::mpsc;
 use super::address::{Address, URL_KEY, invalid};
 use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
+use super::limit::Limit;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_CACHED_STATEMENTS: usize = 8;
 const BINARY_CHARSET: u16 = 63;
+/// The server reports the length of a text column in the session's utf8mb4.
+const BYTES_PER_CHARACTER: usize = 4;
+/// The scale of a float column that has none.
+const NO_SCALE: u8 = 31;
 const NO_SUCH_TABLE: u16 = 1146;
 
 /// Strict mode rejects values that the server would otherwise truncate. The timeout lets a source wait for Kafka.
@@ -170,9 +175,24 @@ impl Database for MySql {
 
 fn column(column: &mysql_async::Column) -> Column {
     Column {
+        limit: limit(column),
         nullable: !column.flags().contains(ColumnFlags::NOT_NULL_FLAG),
         is_key: column.flags().contains(ColumnFlags::PRI_KEY_FLAG),
         ..Column::new(&column.name_str(), kind(column))
+    }
+}
+
+/// What the server changes even in strict mode.
+fn limit(column: &mysql_async::Column) -> Option<Limit> {
+    use ColumnType::*;
+    let (length, scale) = (column.column_length() as usize, column.decimals());
+    match (kind(column), column.column_type()) {
+        (Kind::Text, MYSQL_TYPE_STRING) => Some(Limit::Trimmed(length / BYTES_PER_CHARACTER)),
+        (Kind::Text, MYSQL_TYPE_VAR_STRING) => Some(Limit::Characters(length / BYTES_PER_CHARACTER)),
+        (Kind::Text, _) => Some(Limit::TextBytes(length / BYTES_PER_CHARACTER)),
+        (Kind::Bytes, MYSQL_TYPE_STRING) => Some(Limit::Padded(length)),
+        (Kind::Float | Kind::Double, _) if scale < NO_SCALE => Some(Limit::Money(scale.into())),
+        _ => None,
     }
 }
 

@@ -1,7 +1,8 @@
 //! The SQL sink.
 //!
 //! A record becomes a [`change`] with named fields. [`tables`] finds or creates their columns, and [`convert`] makes
-//! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction.
+//! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction, or
+//! in several if it has [`moves`].
 
 mod change;
 mod config;

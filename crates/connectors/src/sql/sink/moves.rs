@@ -2,8 +2,11 @@
 //!
 //! The create lacks unchanged TOAST values, which only the old row has. So the sink moves that row instead of deleting
 //! it, and a delete at the end of a batch waits for the next batch.
+//!
+//! Repeating a move is harmless only while nothing else has touched its two keys. So moves get transactions of their
+//! own, with an offset commit before and after each.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use connect_api::{CommittedOffset, Record, SinkOffsets, SinkRecord, TopicPartition, Value};
 
@@ -13,7 +16,7 @@ const NEW_KEY: &str = "__debezium.newkey";
 const OLD_KEY: &str = "__debezium.oldkey";
 /// A delete and its tombstone.
 const MAX_DELETES: usize = 2;
-/// The metadata of a committed offset after which the database may have applied moves already.
+/// Earlier builds committed this metadata with an offset after which the database may have applied moves already.
 pub(super) const IN_DOUBT: &str = "vltava:key-updates-in-doubt";
 
 /// Positions in a batch.
@@ -48,19 +51,39 @@ pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     moves
 }
 
-/// The first offset of each partition in which the batch moves a TOAST value, marked [`IN_DOUBT`].
-pub(super) fn marks(records: &[&SinkRecord], operations: &[Operation]) -> SinkOffsets {
-    let mut marks = SinkOffsets::new();
-    for operation in operations.iter().filter(|it| !it.is_complete && matches!(it.old_row, OldRow::Key(_))) {
-        let origin = &records[operation.index].origin;
-        marks.entry(origin.partition.clone()).or_insert_with(|| {
-            let first = records.iter().find(|it| it.origin.partition == origin.partition);
-            let mut mark = CommittedOffset::new(first.map_or(origin.offset, |it| it.origin.offset));
-            mark.metadata.push_str(IN_DOUBT);
-            mark
-        });
+impl Moves {
+    /// The offsets from which to continue once the operations before position `end` are applied.
+    pub(super) fn offsets(&self, records: &[&SinkRecord], end: usize) -> SinkOffsets {
+        let later = self.deletes.iter().filter(|(create, _)| **create >= end).flat_map(|(_, deletes)| deletes);
+        let pending: HashSet<usize> = later.chain(&self.waiting).copied().collect();
+        let mut offsets = SinkOffsets::new();
+        for (index, SinkRecord { origin, .. }) in records.iter().copied().enumerate() {
+            let next = offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+            if index < end && !pending.contains(&index) {
+                next.offset = origin.offset + 1;
+            }
+        }
+        offsets
     }
-    marks
+}
+
+pub(super) fn is_move(operation: &Operation) -> bool {
+    matches!(operation.old_row, OldRow::Key(_))
+}
+
+/// The number of operations in the next transaction. It has either no move, or only moves that share no key.
+pub(super) fn transaction_length(operations: &[Operation]) -> usize {
+    if !operations.first().is_some_and(is_move) {
+        return operations.iter().take_while(|operation| !is_move(operation)).count();
+    }
+    let mut keys = HashSet::new();
+    // A collation may ignore case and trailing spaces.
+    let mut is_new = |key: &[Value]| keys.insert(format!("{key:?}").to_lowercase().replace(' ', ""));
+    let is_independent = |operation: &&Operation| match &operation.old_row {
+        OldRow::Key(old) => is_new(old) && is_new(&operation.parameters[..operation.key_count]),
+        _ => false,
+    };
+    operations.iter().take_while(is_independent).count().max(1)
 }
 
 fn is_same_update(delete: &Record, create: &Record, old_key: &Value) -> bool {

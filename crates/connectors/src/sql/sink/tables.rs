@@ -172,11 +172,11 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
         if converter.has_rounded.take() || exceeds_limit {
-            warn("rounded", "a value was rounded or truncated to the column's type; use a wider type, or text");
+            warn("rounded", "a value was rounded, truncated or padded to the column's type; use a wider type, or text");
         }
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
-        if settings.dialect == Dialect::MySql && change.action == Action::Upsert && expected < change.key_count {
-            if !table.columns[position].is_key {
+        if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {
+            if change.action == Action::Upsert && !table.columns[position].is_key {
                 warn("key", "the table's primary key lacks this field of the record's key; check that they match");
             } else if field.value.as_str().is_some_and(|text| text.ends_with(' ')) {
                 warn("key", "a key ends in a space, which only a NO PAD collation distinguishes");

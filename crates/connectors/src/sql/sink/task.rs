@@ -1,4 +1,4 @@
-//! The task of the SQL sink. It writes each batch in one transaction, and finds the rows that the database rejects.
+//! The task of the SQL sink. It writes batches in transactions, and finds the rows that the database rejects.
 
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(super) struct SqlSinkTask {
     owners: Owners,
     /// The deletes of key updates that have not been applied, with the times of their arrival.
     waiting: Vec<(SinkRecord, Instant)>,
+    /// How far the transactions of an unfinished batch have come. A retry continues there.
+    applied: SinkOffsets,
 }
 
 struct Session {
@@ -54,8 +56,16 @@ impl SinkTask for SqlSinkTask {
     }
 
     async fn put(&mut self, batch: &[SinkRecord]) -> Result<()> {
-        let records: Vec<&SinkRecord> = self.waiting.iter().map(|(record, _)| record).chain(batch).collect();
+        if !self.applied.is_empty() {
+            self.context.host.commit(self.applied.clone()).await?;
+        }
+        let is_due =
+            |it: &SinkRecord| self.applied.get(&it.origin.partition).is_none_or(|next| it.origin.offset >= next.offset);
+        self.waiting.retain(|(record, _)| is_due(record));
+        let due = batch.iter().filter(|record| is_due(record));
+        let records: Vec<&SinkRecord> = self.waiting.iter().map(|(record, _)| record).chain(due).collect();
         if records.is_empty() {
+            self.applied.clear();
             return Ok(());
         }
         let arrival = |index: usize| self.waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
@@ -72,49 +82,43 @@ impl SinkTask for SqlSinkTask {
         let mut rejected = Rejected::new();
         let (operations, skipped) =
             session.prepare(&records, &moves, &self.settings, &mut self.owners, &mut rejected).await?;
-        let runs = statement::runs(&operations, &self.settings);
-        let unmatched = session.write(&runs, self.settings.dialect, &mut rejected).await?;
-        let commits = rejected.is_empty() && operations.iter().any(|it| matches!(it.old_row, OldRow::Key(_)));
-        if !rejected.is_empty() {
-            // Someone may have changed a column's type, so the next batch reads the tables again.
-            session.tables = Tables::default();
-        }
-        // Without tolerance this fails, and the transaction must not commit rows that a restart writes again.
-        rejected.sort_by_key(|(index, _)| *index);
-        for (index, error) in rejected {
-            self.context.host.reject(records[index], error).await?;
-        }
-        // The marks stay until the next offset commit, so a task that starts after a crash in between finds them.
-        let marks = moves::marks(&records, &operations);
-        if !marks.is_empty() {
-            self.context.host.commit(marks.clone()).await?;
-        }
-        let outcome = session.run("COMMIT").await;
-        if outcome.is_err() {
-            // The database may have committed before the connection broke.
-            for (partition, mark) in &marks {
-                self.warn_of_replay(partition, mark);
+        let (mut rest, mut start) = (&operations[..], 0);
+        while start < records.len() {
+            let (current, later) = rest.split_at(moves::transaction_length(rest));
+            let end = later.first().map_or(records.len(), |next| next.index);
+            let has_moves = current.first().is_some_and(moves::is_move);
+            let runs = statement::runs(current, &self.settings);
+            let unmatched = session.write(&runs, self.settings.dialect, &mut rejected).await?;
+            if has_moves {
+                // The rows are locked now, so this also stops a task that has lost its partitions.
+                self.context.host.commit(moves.offsets(&records, start)).await?;
             }
+            // Without tolerance this fails, and the transaction must not commit rows that a restart writes again.
+            rejected.sort_by_key(|(index, _)| *index);
+            for (index, error) in rejected.drain(..rejected.partition_point(|(index, _)| *index < end)) {
+                // Someone may have changed a column's type, so the next batch reads the tables again.
+                session.tables = Tables::default();
+                self.context.host.reject(records[index], error).await?;
+            }
+            session.run("COMMIT").await.map_err(|error| match error.kind {
+                ErrorKind::Data => Error::failed(error),
+                _ => error,
+            })?;
+            let skipped: Vec<usize> = skipped.iter().copied().filter(|index| (start..end).contains(index)).collect();
+            self.report(&records, current, &skipped, &unmatched);
+            if !skipped.is_empty() {
+                self.skipped += skipped.len();
+                self.context.host.set_detail("skipped_events", self.skipped.into());
+            }
+            if has_moves || !later.is_empty() {
+                self.applied.extend(moves.offsets(&records, end));
+                self.context.host.commit(self.applied.clone()).await?;
+            }
+            (rest, start) = (later, end);
         }
-        outcome.map_err(|error| match error.kind {
-            ErrorKind::Data => Error::failed(error),
-            _ => error,
-        })?;
         self.session = Some(session);
-        self.report(&records, &operations, &skipped, &unmatched);
-        if !skipped.is_empty() {
-            self.skipped += skipped.len();
-            self.context.host.set_detail("skipped_events", self.skipped.into());
-        }
         self.waiting = moves.waiting.iter().map(|index| (records[*index].clone(), arrival(*index))).collect();
-        // Repeating moves that exchange keys would exchange the rows again.
-        if commits {
-            let next = |it: &SinkRecord| (it.origin.partition.clone(), CommittedOffset::new(it.origin.offset + 1));
-            let offsets = self.flush(batch.iter().map(next).collect()).await?;
-            if let Err(error) = self.context.host.commit(offsets).await {
-                tracing::warn!(%error, "cannot commit the offsets after a key update");
-            }
-        }
+        self.applied.clear();
         Ok(())
     }
 
@@ -122,11 +126,13 @@ impl SinkTask for SqlSinkTask {
         for (SinkRecord { origin, .. }, _) in self.waiting.iter().rev() {
             consumed.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
         }
+        consumed.extend(self.applied.clone());
         Ok(consumed)
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.waiting.retain(|(record, _)| !partitions.contains(&record.origin.partition));
+        self.applied.retain(|partition, _| !partitions.contains(partition));
         Ok(())
     }
 
@@ -137,7 +143,15 @@ impl SinkTask for SqlSinkTask {
 
 impl SqlSinkTask {
     pub(super) fn new(context: TaskContext, settings: Settings) -> SqlSinkTask {
-        SqlSinkTask { context, settings, session: None, skipped: 0, owners: Owners::default(), waiting: Vec::new() }
+        SqlSinkTask {
+            context,
+            settings,
+            session: None,
+            skipped: 0,
+            owners: Owners::default(),
+            waiting: Vec::new(),
+            applied: SinkOffsets::new(),
+        }
     }
 
     fn warn_of_replay(&self, partition: &TopicPartition, mark: &CommittedOffset) {

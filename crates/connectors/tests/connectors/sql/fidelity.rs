@@ -50,22 +50,35 @@ async fn update_mode_moves_a_row_when_only_its_key_is_set() {
 }
 
 #[tokio::test]
-async fn crash_before_the_offset_commit_of_a_key_update_is_reported() {
-    for crashes in [false, true] {
-        let mut database = Database::sqlite();
-        database.execute(TOASTED).await;
-        let ((host, mut task), mut batch) = (start(&database, &UPSERT).await, key_update());
-        if crashes {
-            // After a rejected record, the task leaves the offset commit to the worker, which this test omits.
-            batch.push(record("t", 3, plain("null"), plain(r#"{"big":"no key"}"#)));
+async fn offset_that_an_earlier_build_left_in_doubt_is_reported() {
+    let database = Database::sqlite();
+    let (host, mut task) = start(&database, &UPSERT).await;
+    let mut committed = CommittedOffset::new(0);
+    committed.metadata.push_str("vltava:key-updates-in-doubt");
+    task.open(&[(TopicPartition::new("t", 0), Some(committed))]).await.unwrap();
+    assert!(host.warnings().messages().contains_key("t-0 (replayed)"));
+}
+
+#[tokio::test]
+async fn values_that_mysql_trims_or_pads_are_reported() {
+    let Some(mut database) = Database::mariadb().await else { return };
+    let long = [" ", "  "].map(|spaces| "ž".repeat(127) + spaces);
+    for (kind, exact, changed) in [
+        ("CHAR(5)", " a", "a "),
+        ("VARCHAR(3) CHARSET utf8mb4", "až ", "až  "),
+        ("VARCHAR(3) CHARSET latin1", "ab ", "abc\n"),
+        ("TINYTEXT CHARSET utf8mb4", long[0].as_str(), long[1].as_str()),
+        ("ENUM('a','long')", "a", "a "),
+        ("BINARY(3)", "eHl6", "eHk="),
+        ("DOUBLE(5,1)", "1.5", "1.25"),
+    ] {
+        database.execute(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (c {kind})")).await;
+        let (host, mut task) = start(&database, &[]).await;
+        for value in [exact, changed] {
+            task.put(&records("t", [plain(&format!(r#"{{"c":{value:?}}}"#))])).await.unwrap();
+            assert_eq!(host.warnings().messages().contains_key("t.c (rounded)"), value == changed, "{kind} {value}");
         }
-        task.put(&batch).await.unwrap();
-        let partition = TopicPartition::new("t", 0);
-        let committed = host.stored().committed[&partition].clone();
-        assert_eq!(committed.offset, if crashes { 0 } else { 3 });
-        let (host, mut task) = start(&database, &UPSERT).await;
-        task.open(&[(partition, Some(committed))]).await.unwrap();
-        assert_eq!(host.warnings().messages().contains_key("t-0 (replayed)"), crashes);
+        assert!(rejected(&host).is_empty(), "{kind}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! The SQL source and sink against PostgreSQL, MariaDB and SQLite.
 
 mod fidelity;
+mod replay;
 mod sink;
 mod source;
 
