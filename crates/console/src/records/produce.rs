@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use formats::data::Losses;
 use formats::{Encoder, EncoderOptions, Selection, SubjectStrategy};
 use serde::Serialize;
 use vltava_client::{Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError};
@@ -60,9 +61,10 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let Page { topic, mut form, .. } = Page::new(&context, context.form());
     source::partitions(&context.admin(), &topic).await?;
     let partition = form.number("partition");
-    let key = if form.raw("key").is_empty() { None } else { encode(&context, &mut form, "key").await? };
+    let mut warnings = String::new();
+    let key = if form.raw("key").is_empty() { None } else { encode(&context, &mut form, "key", &mut warnings).await? };
     let value = if !form.is_checked("tombstone") {
-        encode(&context, &mut form, "value").await?
+        encode(&context, &mut form, "value", &mut warnings).await?
     } else {
         if !form.get("value").is_empty() {
             form.reject("value", "A tombstone has no value. Clear this field or the check box.");
@@ -73,14 +75,19 @@ pub(super) async fn submit(context: Context) -> Outcome {
     let headers = parse_headers(&lines).inspect_err(|error| form.reject("headers", error)).unwrap_or_default();
     let (key, value) = (key.as_deref(), value.as_deref());
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
-    match send(&context, &mut form, record).await? {
+    match send(&context, &mut form, record, &warnings).await? {
         Some(redirect) => Ok(redirect),
         None => context.rejected(&format!("Produce to {topic}"), &Page::new(&context, form)),
     }
 }
 
-/// The bytes of the key or the value. `None` means that the form has an error.
-async fn encode(context: &Context, form: &mut Form, part: &str) -> Result<Option<Vec<u8>>, Error> {
+/// The bytes of the key or the value. `None` means that the form has an error. Changed values add to `warnings`.
+async fn encode(
+    context: &Context,
+    form: &mut Form,
+    part: &str,
+    warnings: &mut String,
+) -> Result<Option<Vec<u8>>, Error> {
     // Browsers send every line break as CR LF.
     let text = form.raw(part).replace("\r\n", "\n");
     let compact = || text.split_whitespace().collect::<String>();
@@ -96,7 +103,9 @@ async fn encode(context: &Context, form: &mut Form, part: &str) -> Result<Option
             let writer = Encoder::new(registry, options).fetch(context.name("topic"), None).await;
             let Ok(writer) = writer.inspect_err(|error| form.reject(&subject, error)) else { return Ok(None) };
             let mut bytes = Vec::new();
-            writer.encode_json(&text, &mut bytes).map(|()| bytes).map_err(|error| error.to_string())
+            let (encoded, losses) = Losses::of(|| writer.encode_json(&text, &mut bytes));
+            warnings.extend(losses.map(|loss| format!(" Warning: in the {part}, {loss}.")));
+            encoded.map(|()| bytes).map_err(|error| error.to_string())
         }
         _ => Err("Choose one of the listed encodings.".to_owned()),
     };
@@ -125,6 +134,7 @@ pub(super) async fn send(
     context: &Context,
     form: &mut Form,
     record: ProducerRecord<'_>,
+    warnings: &str,
 ) -> Result<Option<Response>, Error> {
     if !form.is_valid() {
         return Ok(None);
@@ -151,7 +161,9 @@ pub(super) async fn send(
     };
     let (list, number) = (super::path(record.topic), partition.partition);
     let link = offset.map_or_else(|| list.clone(), |offset| format!("{list}/{number}/{offset}"));
-    context.redirect(link, &format!("The record was written to partition {number} of {}.", record.topic)).map(Some)
+    context
+        .redirect(link, &format!("The record was written to partition {number} of {}.{warnings}", record.topic))
+        .map(Some)
 }
 
 /// Shows an error in the form. A missing permission is not the form's fault, and fails the request.

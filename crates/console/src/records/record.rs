@@ -101,7 +101,7 @@ pub(super) async fn resend(context: Context) -> Outcome {
     });
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let copy = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
-    if let Some(redirect) = produce::send(&context, &mut form, copy).await? {
+    if let Some(redirect) = produce::send(&context, &mut form, copy, "").await? {
         return Ok(redirect);
     }
     let page = Page::new(&source, &record, form).await;

@@ -80,6 +80,20 @@ async fn subjects_are_listed_compared_and_checked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn produce_form_warns_of_changed_values() {
+    let Setup { broker, registry: _registry, client, browser } = setup().await;
+    create_topic(&admin(&broker), "orders", 1).await;
+    let definition = Definition::new(SchemaType::Protobuf, "syntax = 'proto3'; message Order { float n = 1; }");
+    client.register("orders-value", &definition, false).await.unwrap();
+    for (number, expected) in [("0.5", [false, false]), ("0.123456789012", [true, false]), ("null", [false, true])] {
+        let value = format!(r#"{{"n":{number}}}"#);
+        let page = browser.submit("/records/orders/produce", &[("value_encoding", "schema"), ("value", &value)]).await;
+        let warnings = ["in the value, a number was rounded", "in the value, a null was written"];
+        assert_eq!(warnings.map(|warning| page.contains(warning)), expected, "{number}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_are_encoded_decoded_and_searched_with_their_schemas() {
     let Setup { broker, registry, client, browser } = setup().await;
     create_topic(&admin(&broker), "orders", 1).await;
