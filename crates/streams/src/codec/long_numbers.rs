@@ -1,8 +1,11 @@
-//! Finds the numbers of JSON input that a `serde_json::Value` has rounded.
+//! Finds the numbers of JSON input that a `serde_json::Value` has rounded, or that a float has turned into zero.
+
+use std::ops::Range;
 
 use data::decimal::{keeps_digits, parts};
 use data::json::{Scanner, Syntax};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{CodecError, round_trip};
 
@@ -10,21 +13,67 @@ use super::{CodecError, round_trip};
 const LONG_NUMBER_BYTES: usize = 16;
 /// An `f64` is written with at most this many digits.
 const MAX_FLOAT_DIGITS: usize = 17;
+/// A `serde_json::Value` keeps both. A float keeps neither, and a 64-bit integer only one.
+const PROBE_INTEGERS: [&str; 2] = ["18446744073709551557", "-9223372036854775783"];
+/// An `f32` holds this small number.
+const PROBE_FRACTION: &str = "1e-30";
 
-/// Fails if `value`, which was read from `json`, has a rounded number in a place whose type is not a float.
-pub(super) fn check<T: Serialize>(json: &[u8], value: &T) -> Result<(), CodecError> {
-    let rounded = if has_long_digit_run(json) { too_long_for_floats(json) } else { Vec::new() };
-    if rounded.is_empty() {
+/// The position of a number, and the nearest float.
+type Number = (Range<usize>, f64);
+
+/// Fails if `value`, which was read from `json`, has zero for another number, or has a rounded number in a place whose
+/// type is not a float.
+pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> Result<(), CodecError> {
+    if !has_long_digit_run(json) && !has_negative_exponent(json) {
         return Ok(());
     }
-    let untyped = round_trip::untyped_floats(value);
-    match rounded.iter().find(|(_, float)| untyped.contains(&float.to_bits())) {
+    let text = String::from_utf8_lossy(json);
+    let (mut long, tiny) = long_and_tiny_numbers(&text);
+    if long.is_empty() && tiny.is_empty() {
+        return Ok(());
+    }
+    let floats = round_trip::floats(value);
+    if let Some((at, _)) = tiny.first()
+        && floats.zeros > 0
+        && probe::<T>(&text, &tiny, PROBE_FRACTION).is_none_or(|other| round_trip::floats(&other).zeros < floats.zeros)
+    {
+        return Err(CodecError::invalid(format!(
+            "a number at or after byte {} is too small for its type and would become 0; read it as `Box<RawValue>`",
+            at.start
+        )));
+    }
+    let untyped = long.iter().find(|(_, float)| floats.untyped.contains(&float.to_bits())).cloned();
+    long.retain(|(_, float)| floats.wrapped.contains(&float.to_bits()));
+    let keeps = |integer: &str| {
+        let written = probe::<T>(&text, &long, integer).and_then(|other| serde_json::to_string(&other).ok());
+        written.is_some_and(|written| written.contains(integer))
+    };
+    match untyped.as_ref().or_else(|| long.first().filter(|_| PROBE_INTEGERS.into_iter().all(keeps))) {
         Some((at, _)) => Err(CodecError::invalid(format!(
-            "`serde_json::Value` would round the number at byte {at}; read it as `i128` or `Box<RawValue>` to keep \
-             it, or as `f64` to round it"
+            "`serde_json::Value` would round the number at byte {}; read it as `i128` or `Box<RawValue>` to keep \
+             it, or as `f64` to round it",
+            at.start
         ))),
         None => Ok(()),
     }
+}
+
+/// Reads `text` with `replacement` for each of `numbers`. The result shows which types receive them.
+fn probe<T: DeserializeOwned>(text: &str, numbers: &[Number], replacement: &str) -> Option<T> {
+    let (mut changed, mut copied) = (String::new(), 0);
+    for (at, _) in numbers {
+        changed.extend([&text[copied..at.start], replacement]);
+        copied = at.end;
+    }
+    serde_json::from_str(&(changed + &text[copied..])).ok()
+}
+
+/// It has no branches, so that the compiler can vectorize it.
+fn has_negative_exponent(json: &[u8]) -> bool {
+    let from = |start: usize| json.get(start..).unwrap_or_default();
+    json.iter().zip(from(1)).zip(from(2)).fold(false, |found, ((digit, letter), sign)| {
+        found | (digit.is_ascii_digit() & (*letter | 0x20 == b'e') & (*sign == b'-'))
+    })
 }
 
 /// Reads few of the bytes of most records.
@@ -36,23 +85,29 @@ fn has_long_digit_run(json: &[u8]) -> bool {
     })
 }
 
-/// Returns the position and the nearest float of each number that fits neither a 64-bit integer nor a float.
-fn too_long_for_floats(json: &[u8]) -> Vec<(usize, f64)> {
-    let (text, mut at, mut found) = (String::from_utf8_lossy(json), 0, Vec::new());
+/// Returns the numbers that fit neither a 64-bit integer nor an `f64`, and those that become zero in an `f32`.
+fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
+    let (mut at, mut long, mut tiny) = (0, Vec::new(), Vec::new());
     while let Some(gap) = text[at..].bytes().position(|byte| matches!(byte, b'"' | b'-' | b'0'..=b'9')) {
         at += gap;
         let Ok(token) = Scanner::new(&text[at..], Syntax::Lenient, 0).skip() else { break };
-        if token.len() >= LONG_NUMBER_BYTES
+        if !token.starts_with('"')
+            && (token.len() >= LONG_NUMBER_BYTES || token.contains(['e', 'E']))
             && token.parse::<i64>().is_err()
             && token.parse::<u64>().is_err()
             && let Ok(float) = token.parse::<f64>()
-            && (!keeps_digits(token, float) || is_long_integer(token))
         {
-            found.push((at, float));
+            if !keeps_digits(token, float) || is_long_integer(token) {
+                long.push((at..at + token.len(), float));
+            }
+            let is_nonzero = token.trim_start_matches(['-', '0', '.']).starts_with(|it: char| it.is_ascii_digit());
+            if is_nonzero && float as f32 == 0.0 {
+                tiny.push((at..at + token.len(), float));
+            }
         }
         at += token.len();
     }
-    found
+    (long, tiny)
 }
 
 /// Such an integer is written with other digits even if a float holds it exactly.

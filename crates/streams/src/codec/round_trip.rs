@@ -43,12 +43,21 @@ pub(super) fn encode<T: Serialize>(
     Err(CodecError::invalid(format!("the value{risk} {outcome}; change the value, its type or the codec")))
 }
 
-/// Returns the bits of the floats that `value` holds in a `serde_json::Value` or a `serde_json::Number`.
-pub(super) fn untyped_floats<T: Serialize>(value: &T) -> BTreeSet<u64> {
-    let summary = Summary { untyped_floats: Some(RefCell::default()), ..Summary::default() };
+/// The floats of a value.
+#[derive(Default)]
+pub(super) struct Floats {
+    /// The bits of those in a `serde_json::Value` or a `serde_json::Number`.
+    pub untyped: BTreeSet<u64>,
+    /// The bits of those whose type a wrapper hides, such as an untagged enum.
+    pub wrapped: BTreeSet<u64>,
+    pub zeros: usize,
+}
+
+pub(super) fn floats<T: Serialize>(value: &T) -> Floats {
+    let summary = Summary { floats: Some(RefCell::default()), ..Summary::default() };
     // The type of an input need not be writable.
     let _ = serde_json::to_writer(std::io::sink(), &summary.root().observe(value));
-    summary.untyped_floats.unwrap_or_default().into_inner()
+    summary.floats.unwrap_or_default().into_inner()
 }
 
 #[derive(Default)]
@@ -56,8 +65,8 @@ struct Summary {
     /// Covers the types, the numbers and the lengths of strings, in any order.
     checksum: Cell<u64>,
     risk: Cell<Option<&'static str>>,
-    /// `None` unless [`untyped_floats`] collects them.
-    untyped_floats: Option<RefCell<BTreeSet<u64>>>,
+    /// `None` unless [`floats`] collects them.
+    floats: Option<RefCell<Floats>>,
 }
 
 impl Summary {
@@ -71,6 +80,7 @@ enum Parent {
     Some,
     MapKey,
     JsonValue,
+    Float,
     Other,
 }
 
@@ -115,8 +125,14 @@ impl<'a> Position<'a> {
     #[inline]
     fn float(self, kind: u8, number: f64) {
         self.flag(!number.is_finite(), "NaN or an infinity");
-        if let (Parent::JsonValue, Some(floats)) = (self.parent, &self.summary.untyped_floats) {
-            floats.borrow_mut().insert(number.to_bits());
+        if let Some(floats) = &self.summary.floats {
+            let mut floats = floats.borrow_mut();
+            match self.parent {
+                _ if number == 0.0 => floats.zeros += 1,
+                Parent::Float => {}
+                Parent::JsonValue => _ = floats.untyped.insert(number.to_bits()),
+                _ => _ = floats.wrapped.insert(number.to_bits()),
+            }
         }
         self.add(kind, if number.is_nan() { u64::MAX } else { number.to_bits() });
     }
@@ -145,8 +161,12 @@ pub(super) struct Observed<'a, T> {
 impl<T: Serialize> Serialize for Observed<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut at = self.at;
-        if at.summary.untyped_floats.is_some() && is_json_value(std::any::type_name::<T>()) {
-            at.parent = Parent::JsonValue;
+        if at.summary.floats.is_some() {
+            at.parent = match std::any::type_name::<T>().trim_start_matches('&') {
+                "f32" | "f64" => Parent::Float,
+                name if is_json_value(name) => Parent::JsonValue,
+                _ => Parent::Other,
+            };
         }
         self.inner.serialize(at.observe(serializer))
     }

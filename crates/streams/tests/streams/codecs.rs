@@ -65,6 +65,46 @@ fn json_rejects_input_that_an_untyped_value_would_round() {
 }
 
 #[test]
+fn json_rejects_underflow_and_rounding_in_untagged_enums() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Either<T> {
+        Integer(i64),
+        Other(T),
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Row {
+        single: Option<f32>,
+        double: Option<f64>,
+        value: Option<serde_json::Value>,
+        untagged: Option<Untagged>,
+        float: Option<Either<f64>>,
+        zero: f64,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Untagged(Either<serde_json::Value>);
+
+    for (number, rejecting) in [
+        ("1e-400", "single double value untagged float"),
+        ("-0.01E-99999999999", "single double value untagged float"),
+        ("1.2345e-323", "single value untagged"),
+        ("1e-60", "single"),
+        ("0.0e-400", ""),
+        ("1.5e-7", ""),
+        ("18446744073709551617", "value untagged"),
+        ("0.1234567890123456789", "value untagged"),
+    ] {
+        let rejects = |name: &&str| {
+            let text = format!(r#"{{"zero":0.0,"{name}":{number}}}"#);
+            Codec::<Row>::decode(&Json, &Field::value("topic"), text.as_bytes()).is_err()
+        };
+        let names = ["single", "double", "value", "untagged", "float", "ignored"];
+        assert_eq!(Vec::from_iter(names.into_iter().filter(rejects)).join(" "), rejecting, "{number}");
+    }
+}
+
+#[test]
 fn key_with_a_fixed_hasher_keeps_its_bytes() {
     let key: HashMap<u8, u8, BuildHasherDefault<DefaultHasher>> = (0..30).map(|number| (number, 0)).collect();
     assert_eq!(serde_json::to_string(&key).unwrap(), encoded(Json, key).unwrap());
