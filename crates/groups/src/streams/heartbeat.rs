@@ -43,6 +43,10 @@ impl Turn<'_> {
         let options = *self.soft.options.of_streams_group(&draft.id);
         let replaced = accept_topology(&mut draft, request)?;
         let mut living = self.living_streams(&draft, &options);
+        if !draft.records.is_empty() {
+            // The topology has changed.
+            living.planned = None;
+        }
         let planned =
             living.planned.get_or_insert_with(|| Arc::new(draft.group.topology.plan(&self.soft.topics))).clone();
         if let Err(PlanError::InvalidTopology(message)) = &planned.result {
@@ -129,12 +133,17 @@ impl Turn<'_> {
 }
 
 /// Stores the topology of a join, if no running member uses another one. When the only process of a group restarts with
-/// a new topology, its old members are removed; their ids are returned.
+/// a new topology, its old members are removed; their ids are returned. New topic settings remove no member.
 fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<Str>, Refusal> {
     let Some(value) = &request.topology else { return Ok(Vec::new()) };
     let group = &draft.group;
     let is_stale = !group.is_empty() && value.epoch < group.topology.epoch;
-    if is_stale || (group.epoch > 0 && Topology::from_value(value) == *group.topology) {
+    let topology = Topology::from_value(value);
+    if is_stale || (group.epoch > 0 && topology == *group.topology) {
+        return Ok(Vec::new());
+    }
+    if topology.has_same_tasks(&group.topology) {
+        draft.write(Entry::Topology(Some(value.clone())));
         return Ok(Vec::new());
     }
     let is_restart = group.members.contains_key(&request.member_id)

@@ -81,6 +81,19 @@ impl Topology {
         topology
     }
 
+    /// Whether both are equal except for the settings with which missing internal topics are created.
+    pub(super) fn has_same_tasks(&self, other: &Topology) -> bool {
+        let without_settings = |subtopology: &Subtopology| {
+            let mut copy = subtopology.clone();
+            for topic in copy.repartition_source_topics.iter_mut().chain(&mut copy.changelog_topics) {
+                (topic.configs, topic.replication_factor) = (Vec::new(), 0);
+            }
+            copy
+        };
+        self.epoch == other.epoch
+            && self.subtopologies.iter().map(without_settings).eq(other.subtopologies.iter().map(without_settings))
+    }
+
     pub(super) fn plan(&self, topics: &Topics) -> Planned {
         let result = streams_plan::plan(&self.subtopologies, &|name| topics.topic(name).map(|topic| topic.partitions));
         let result = result.and_then(|plan| match plan.tasks.iter().map(|tasks| i64::from(tasks.count)).sum() {

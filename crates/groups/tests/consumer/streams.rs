@@ -177,6 +177,19 @@ fn topology_changes_only_when_no_other_process_runs() {
 }
 
 #[test]
+fn members_with_different_topic_configs_share_a_group() {
+    let mut it = cluster(options());
+    let mut upgraded = join("b");
+    let configs = &mut upgraded.topology.as_mut().unwrap().subtopologies[0].state_changelog_topics[0].topic_configs;
+    configs.push(Default::default());
+    (configs[0].key, configs[0].value) = ("segment.ms".into(), "60000".into());
+    let (epoch, owned) = step(&mut it, join("a"));
+    step(&mut it, upgraded);
+    assert_eq!(step(&mut it, beat("a", epoch, owned)).1.unwrap().active.len(), 1);
+    step(&mut it, join("c"));
+}
+
+#[test]
 fn shutdown_request_lasts_until_the_group_is_empty() {
     let mut it = cluster(options());
     step(&mut it, join("a"));
