@@ -84,7 +84,7 @@ async fn consumer_retries_a_heartbeat_after_an_unexpected_error() {
     let broker = ScriptedBroker::start(&[]).await;
     let fatal = ErrorCode::GroupAuthorizationFailed;
     broker.fail_heartbeats(&[ErrorCode::UnknownServerError, ErrorCode::InvalidRequest, fatal]);
-    let mut consumer = Consumer::new(ConsumerConfig::new(broker.address.as_str()).group_id("g")).unwrap();
+    let mut consumer = Consumer::new(ConsumerConfig::new(broker.address.as_str()).in_group("g")).unwrap();
     consumer.subscribe(["t"]).unwrap();
     let error = loop {
         if let Err(error) = consumer.poll(TIMEOUT).await {
