@@ -249,9 +249,10 @@ impl Fetcher {
         }
         let request = messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
         connection.send(version, &request).await?;
+        let alarm = &self.alarm;
         tokio::select! {
             biased;
-            response = connection.receive_unless_silent::<FetchRequest>(version, silence) => return response.map(Some),
+            response = connection.receive_unless_silent::<FetchRequest>(version, silence, alarm) => return response.map(Some),
             () = has_new_partitions(mailbox) => {}
         }
         // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
@@ -259,8 +260,8 @@ impl Fetcher {
             return Ok(None);
         }
         connection.send(0, &ApiVersionsRequest::default()).await?;
-        let response = connection.receive_unless_silent::<FetchRequest>(version, silence).await?;
-        connection.receive_unless_silent::<ApiVersionsRequest>(0, silence).await?;
+        let response = connection.receive_unless_silent::<FetchRequest>(version, silence, alarm).await?;
+        connection.receive_unless_silent::<ApiVersionsRequest>(0, silence, alarm).await?;
         Ok(Some(response))
     }
 

@@ -109,13 +109,17 @@ impl Connection {
         &mut self,
         version: i16,
         limit: Duration,
+        alarm: &tasks::Alarm,
     ) -> Result<R::Response, PeerError> {
         loop {
             let before = self.link.partial_bytes();
-            match tasks::timeout(limit, self.receive::<R>(version)).await {
-                Some(result) => return result,
-                None if self.link.partial_bytes() == before => return Err(PeerError::TimedOut),
-                None => {}
+            tokio::select! {
+                biased;
+                result = self.receive::<R>(version) => return result,
+                () = alarm.at(tasks::now() + limit) => {}
+            }
+            if self.link.partial_bytes() == before {
+                return Err(PeerError::TimedOut);
             }
         }
     }

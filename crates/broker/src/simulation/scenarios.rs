@@ -2,6 +2,7 @@
 //! throughout.
 
 mod best_log;
+mod coalescing;
 mod detection;
 mod fetch_state;
 
