@@ -72,7 +72,7 @@ impl Capture {
         let run_id = types::uuid(random, 4);
         let max_records = if is_transactional { MAX_TRANSACTIONAL_BATCH_RECORDS } else { MAX_BATCH_RECORDS };
         Ok(Capture {
-            events: Events::new(&settings, &run_id, host.clone()),
+            events: Events::new(&settings, &run_id, host.clone(), is_transactional),
             max_records: settings.config.count("max.batch.size").min(max_records),
             batch_bytes: 0,
             last_flush: Instant::now(),

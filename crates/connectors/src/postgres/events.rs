@@ -181,6 +181,7 @@ pub(super) struct Events {
     headers: Vec<Header>,
     skipped: Vec<String>,
     host: Arc<dyn TaskHost>,
+    is_transactional: bool,
     has_tombstones: bool,
     skips_unchanged: bool,
     binary: Binary,
@@ -189,7 +190,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(settings: &Settings, run_id: &str, host: Arc<dyn TaskHost>) -> Events {
+    pub(super) fn new(settings: &Settings, run_id: &str, host: Arc<dyn TaskHost>, is_transactional: bool) -> Events {
         let (config, prefix) = (&settings.config, settings.prefix());
         let join = |parts: [&str; 2]| Text::from(parts.join(config.text("topic.delimiter")));
         let context =
@@ -216,6 +217,7 @@ impl Events {
             binary: settings.modes.binary,
             counts: None,
             host,
+            is_transactional,
         }
     }
 
@@ -237,6 +239,11 @@ impl Events {
         };
         let before = table.old_row(old)?;
         if table.changes_key(old, new)? {
+            if !self.is_transactional && new.iter().any(|cell| matches!(cell, Cell::Unchanged)) {
+                let message = "a key update lacks a TOAST value, so a copy can get another row's value if a crash \
+                    repeats the update; set REPLICA IDENTITY FULL, or `exactly.once.source.support=enabled`";
+                table.warn("key update", message);
+            }
             let old_key = table.key(old)?;
             let header = |name, key: &Data| Some(Header { key: Text::from_static(name), data: key.clone() });
             let (to, from) = (header("__debezium.newkey", &key), header("__debezium.oldkey", &old_key));

@@ -201,3 +201,16 @@ async fn snapshot_query_that_fails_at_a_row_is_not_restarted() {
     fixture.start().await.unwrap();
     assert_eq!(fixture.failure().await.kind, connect_api::ErrorKind::Fatal);
 }
+
+#[tokio::test]
+async fn key_update_that_is_unsafe_to_repeat_is_reported() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, big text); ALTER TABLE t ALTER big SET STORAGE EXTERNAL";
+    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO t VALUES (1, repeat('x', 9000))").await;
+    for identity in ["FULL", "DEFAULT"] {
+        fixture.db.execute(&format!("ALTER TABLE t REPLICA IDENTITY {identity}; UPDATE t SET id = id + 1")).await;
+        fixture.drain().await;
+        assert_eq!(fixture.host.warnings().messages().contains_key("public.t (key update)"), identity == "DEFAULT");
+    }
+}
