@@ -63,7 +63,9 @@ async fn slow_response_fails_only_when_its_bytes_stop() {
         let peers = Peers::new(1, Arc::new(SlowPeer { delay, trickles_for, ..SlowPeer::default() }));
         let mut connection = peers.connect(Role::Broker, &address()).await.unwrap();
         connection.send(0, &ApiVersionsRequest::default()).await.unwrap();
-        let result = connection.receive_unless_silent::<ApiVersionsRequest>(0, Duration::from_secs(3)).await;
+        let result = connection
+            .receive_unless_silent::<ApiVersionsRequest>(0, Duration::from_secs(3), &Default::default())
+            .await;
         assert_eq!(result.err(), expected);
     }
 }
