@@ -77,8 +77,8 @@ impl ShareConsumerConfig {
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ShareConsumerConfig, Vec<KeyWarning>), ConfigError> {
         let mut config = ShareConsumerConfig::default();
-        let mut warnings = fill(&mut config, pairs)?;
-        for warning in &mut warnings {
+        let warnings = fill(&mut config, pairs)?;
+        for warning in &warnings {
             let KeyWarning::Unknown { key, .. } = warning else { continue };
             let conflict = |remedy: &str| ConfigError::Conflict(format!("a share consumer has no `{key}`: {remedy}"));
             if GROUP_KEYS.contains(&key.as_str()) {
@@ -87,12 +87,14 @@ impl ShareConsumerConfig {
             if CONSUMER_KEYS.contains(&key.as_str()) {
                 return Err(conflict("remove the key"));
             }
-            if super::is_known_key(key) {
-                *warning = KeyWarning::WithoutEffect(key.clone());
-            }
         }
         config.check()?;
         Ok((config, warnings))
+    }
+
+    /// True for the keys of consumer groups, which [`from_properties`](Self::from_properties) rejects.
+    pub fn rejects(key: &str) -> bool {
+        GROUP_KEYS.contains(&key) || CONSUMER_KEYS.contains(&key)
     }
 
     pub(crate) fn check(&self) -> Result<(), ConfigError> {

@@ -16,6 +16,7 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -30,7 +31,7 @@ use crate::cluster::{Cluster, Interest, Metadata};
 use crate::config::{ConfigError, ShareConsumerConfig};
 use crate::connection::ServerKind;
 use crate::consumer::ConsumerError;
-use session::{Command, Fetch, FetchResult};
+use session::{Command, Fetch, FetchResult, Inbox};
 
 /// The timeout of `close` for leaving the group. After it, the member's session expires at the coordinator.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,13 +82,15 @@ impl Member {
 /// The consumer's side of a session task. Dropping it closes the session.
 #[derive(Debug)]
 struct SessionHandle {
-    commands: mpsc::UnboundedSender<Command>,
+    inbox: Arc<Inbox>,
+    /// The number of acknowledgements that a commit has waited for.
+    committed: u64,
     is_fetching: bool,
 }
 
 impl Drop for SessionHandle {
     fn drop(&mut self) {
-        let _ = self.commands.send(Command::Close(oneshot::channel().0));
+        let _ = self.inbox.commands.send(Command::Close(oneshot::channel().0));
     }
 }
 
@@ -209,26 +212,32 @@ impl ShareConsumer {
 
     /// Waits until the brokers have stored all acknowledgements so far. Returns the failures since the last commit.
     pub async fn commit(&mut self) -> Result<(), AcknowledgeError> {
-        self.flush(Command::Commit).await
+        self.flush(false).await
     }
 
     /// Commits, releases the records that have no acknowledgement, and leaves the group.
     pub async fn close(mut self) -> Result<(), AcknowledgeError> {
-        let result = self.flush(Command::Close).await;
+        let result = self.flush(true).await;
         drop(self.topics);
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.heartbeats).await;
         result
     }
 
-    async fn flush(&mut self, command: fn(oneshot::Sender<()>) -> Command) -> Result<(), AcknowledgeError> {
+    async fn flush(&mut self, is_closing: bool) -> Result<(), AcknowledgeError> {
         let mut completions = Vec::new();
-        for session in self.sessions.values() {
-            let (done, completion) = oneshot::channel();
-            let _ = session.commands.send(command(done));
-            completions.push(completion);
+        for session in self.sessions.values_mut() {
+            let acknowledged = session.inbox.acknowledged.load(Ordering::Acquire);
+            // A commit must not wait for the long fetch of a session that has no acknowledgements.
+            if is_closing || acknowledged > session.committed {
+                let (done, completion) = oneshot::channel();
+                let _ =
+                    session.inbox.commands.send(if is_closing { Command::Close(done) } else { Command::Commit(done) });
+                completions.push((session, acknowledged, completion));
+            }
         }
-        for completion in completions {
+        for (session, acknowledged, completion) in completions {
             let _ = completion.await;
+            session.committed = acknowledged;
         }
         let partitions = std::mem::take(&mut *self.member.failures.lock());
         if partitions.is_empty() { Ok(()) } else { Err(AcknowledgeError { partitions }) }
@@ -272,11 +281,12 @@ impl ShareConsumer {
             let session = self.sessions.entry(node).or_insert_with(|| {
                 let (commands, received) = mpsc::unbounded_channel();
                 tokio::spawn(session::run(self.member.clone(), node, received, self.result_sender.clone()));
-                SessionHandle { commands, is_fetching: false }
+                let inbox = Arc::new(Inbox { commands, acknowledged: AtomicU64::new(0) });
+                SessionHandle { inbox, committed: 0, is_fetching: false }
             });
             if !std::mem::replace(&mut session.is_fetching, true) {
-                let fetch = Fetch { partitions, max_records, commands: session.commands.clone() };
-                let _ = session.commands.send(Command::Fetch(fetch));
+                let fetch = Fetch { partitions, max_records, inbox: session.inbox.clone() };
+                let _ = session.inbox.commands.send(Command::Fetch(fetch));
             }
         }
         Ok(())

@@ -2,14 +2,14 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use types::TopicPartition;
 
 use super::PartitionId;
 use super::acknowledgements::AcknowledgeType;
-use super::session::Command;
+use super::session::{Command, Inbox};
 use crate::consumer::ConsumerRecord;
 
 /// What the records of one partition in one response have in common.
@@ -20,7 +20,7 @@ pub(super) struct Acquisition {
     /// The number of the fetch. It distinguishes two deliveries of one record.
     pub(super) serial: u64,
     pub(super) lock_timeout: Duration,
-    pub(super) commands: mpsc::UnboundedSender<Command>,
+    pub(super) inbox: Arc<Inbox>,
 }
 
 /// A record that is locked for this member. Dropping it releases it, so an error or a panic never loses a record.
@@ -69,8 +69,10 @@ impl ShareRecord {
     }
 
     fn send(&self, kind: AcknowledgeType) {
+        let inbox = &self.acquisition.inbox;
         // A closed session has released its records.
-        let _ = self.acquisition.commands.send(Command::Acknowledge(self.acquisition.clone(), self.offset, kind));
+        let _ = inbox.commands.send(Command::Acknowledge(self.acquisition.clone(), self.offset, kind));
+        inbox.acknowledged.fetch_add(1, Ordering::Release);
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -38,12 +39,20 @@ pub(super) enum Command {
     Close(oneshot::Sender<()>),
 }
 
+/// The input of a session task.
+#[derive(Debug)]
+pub(super) struct Inbox {
+    pub(super) commands: mpsc::UnboundedSender<Command>,
+    /// The number of `Acknowledge` commands so far.
+    pub(super) acknowledged: AtomicU64,
+}
+
 #[derive(Debug)]
 pub(super) struct Fetch {
     pub(super) partitions: Partitions,
     pub(super) max_records: usize,
     /// Where the records send their acknowledgements.
-    pub(super) commands: mpsc::UnboundedSender<Command>,
+    pub(super) inbox: Arc<Inbox>,
 }
 
 #[derive(Debug)]
@@ -281,8 +290,8 @@ impl Session {
                 }
                 let batches = it.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
                 let found = acquired::read(&partition, batches, it.acquired_records, self.member.config.check_crcs);
-                let (serial, commands) = (self.fetches, fetch.commands.clone());
-                let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, commands });
+                let (serial, inbox) = (self.fetches, fetch.inbox.clone());
+                let acquisition = Arc::new(Acquisition { id, partition, serial, lock_timeout, inbox });
                 errors.extend(found.error);
                 found.missing.into_iter().for_each(|range| self.state.pending.add(&acquisition, range));
                 for (record, delivery_count) in found.records {
