@@ -37,5 +37,5 @@ pub use header::{
 };
 pub use record::{Record, RecordHeader, RecordView, Records, first_record, walk_records};
 pub use retain::{KeyedRecord, Retained, UnpackedRecords, walk_keys, write_emptied};
-pub use validate::{ProduceRules, ValidatedBatch, validate_produce};
+pub use validate::{ProduceRules, ValidatedBatch, validate_produce, validate_produce_streaming};
 pub use view::{BatchView, Batches};

@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Buf, Bytes};
 
-use crate::codec::{Codec, DecompressionLimit, UNPACK_CHUNK, Unpacker};
+use crate::codec::{Codec, DecompressionLimit, UNPACK_CHUNK, Unpacker, direct};
 use crate::error::BatchError;
 use crate::header::{HEADER_LENGTH, Header, TimestampType};
 use crate::varint::{take_varint, take_varlong};
@@ -109,6 +109,32 @@ pub(crate) fn walk_and_check_portable(
         Frames::Plain(_) => true,
         Frames::Packed { unpacker, .. } => unpacker.is_portable(),
     })
+}
+
+/// Visits the records of a compressed batch on the fast path. `Some` means that the batch is well-formed and portable.
+/// After `None`, the caller discards what it has seen and uses [`walk_and_check_portable`].
+pub(crate) fn walk_directly(
+    batch: &BatchView<'_>,
+    limit: DecompressionLimit,
+    max_buffered: usize,
+    mut visit: impl FnMut(i32, RecordView<'_>) -> Option<()>,
+) -> Option<()> {
+    batch.check_current_format().ok()?;
+    let (mut index, count) = (0, batch.count());
+    direct::decompress(batch.codec().ok()?, batch.body(), limit, max_buffered, &mut |bytes| {
+        let mut rest = bytes;
+        loop {
+            let consumed = bytes.len() - rest.len();
+            let Some(length) = take_varint(&mut rest) else {
+                return (bytes.len() - consumed < LENGTH_BYTES).then_some(consumed);
+            };
+            let length = usize::try_from(length).ok().filter(|&length| length <= max_buffered && index < count)?;
+            let Some(body) = rest.split_off(..length) else { return Some(consumed) };
+            visit(index, RecordView::parse(body).ok()?)?;
+            index += 1;
+        }
+    })?;
+    (index == count).then_some(())
 }
 
 #[inline(always)]

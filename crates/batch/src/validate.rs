@@ -14,7 +14,7 @@ use crate::codec::{Codec, Compression, DecompressionLimit};
 use crate::convert::rebuild;
 use crate::error::{BatchError, RecordError};
 use crate::header::{HEADER_LENGTH, Header, TimestampType};
-use crate::record::{RecordView, walk_and_check_portable};
+use crate::record::{RecordView, walk_and_check_portable, walk_directly};
 use crate::view::{BatchView, Batches};
 
 /// What a topic demands of a produced batch.
@@ -114,6 +114,17 @@ impl ValidatedBatch {
 /// Checks what a client wants appended to one partition, and makes of it what the topic wants to have. `now_ms` is the append
 /// time where the topic uses it.
 pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<ValidatedBatch, BatchError> {
+    validate_produce_streaming(records, rules, now_ms, rules.max_unpacked_bytes)
+}
+
+/// Like [`validate_produce`], but a batch that needs no recompression may decompress to `max_streamed_bytes`.
+/// `rules.max_unpacked_bytes` then limits only what is in memory at once: a record, a block and the codec's window.
+pub fn validate_produce_streaming(
+    records: &Bytes,
+    rules: &ProduceRules,
+    now_ms: i64,
+    max_streamed_bytes: u64,
+) -> Result<ValidatedBatch, BatchError> {
     let batch = only_batch(records)?;
     let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
     if codec == Codec::Zstd && !rules.allow_zstd {
@@ -122,9 +133,13 @@ pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> R
     check_size(batch.bytes().len(), rules)?;
     batch.check_crc()?;
     check_header(batch.header())?;
-    let limit =
-        DecompressionLimit::for_packed(batch.body().len()).min(DecompressionLimit::bytes(rules.max_unpacked_bytes));
-    let found = check_records(&batch, rules, limit, now_ms)?;
+    let at_most = |bytes| DecompressionLimit::for_packed(batch.body().len()).min(DecompressionLimit::bytes(bytes));
+    let limit = at_most(rules.max_unpacked_bytes);
+    let accepted = match codec {
+        Codec::None => None,
+        _ => accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms),
+    };
+    let found = accepted.map_or_else(|| check_records(&batch, rules, limit, now_ms), Ok)?;
 
     let target = match rules.compression {
         Some(compression) if compression.codec() != codec => Some(compression),
@@ -195,11 +210,41 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
 }
 
 /// What the records say about themselves.
+#[derive(Debug, PartialEq, Eq)]
 struct Found {
     max_timestamp: i64,
     offsets_in_order: bool,
     /// Every supported client can decompress them.
     is_portable: bool,
+}
+
+impl Found {
+    const EMPTY: Found = Found { max_timestamp: types::NO_TIMESTAMP, offsets_in_order: true, is_portable: true };
+
+    /// Returns the record's timestamp.
+    #[inline(always)]
+    fn add(&mut self, index: i32, record: &RecordView<'_>, header: &Header) -> i64 {
+        // A producer may claim the log's time for its batch; what is stored says who gave the records their time.
+        let timestamp = record.create_time(header);
+        self.max_timestamp = self.max_timestamp.max(timestamp);
+        self.offsets_in_order &= record.offset_delta == index;
+        timestamp
+    }
+}
+
+/// The fast path for a compressed batch. `None` leaves the decision to [`check_records`].
+fn accept_records(
+    batch: &BatchView<'_>,
+    rules: &ProduceRules,
+    limit: DecompressionLimit,
+    now_ms: i64,
+) -> Option<Found> {
+    let (mut found, max_buffered) = (Found::EMPTY, usize::try_from(rules.max_unpacked_bytes).unwrap_or(usize::MAX));
+    walk_directly(batch, limit, max_buffered, |index, record| {
+        let timestamp = found.add(index, &record, batch);
+        refuse(&record, timestamp, batch, rules, now_ms).is_none().then_some(())
+    })?;
+    Some(found)
 }
 
 fn check_records(
@@ -208,14 +253,11 @@ fn check_records(
     limit: DecompressionLimit,
     now_ms: i64,
 ) -> Result<Found, BatchError> {
-    let mut found = Found { max_timestamp: types::NO_TIMESTAMP, offsets_in_order: true, is_portable: true };
+    let mut found = Found::EMPTY;
     let mut errors = Vec::new();
     let (mut timestamp_refused, mut without_key) = (false, 0);
     found.is_portable = walk_and_check_portable(batch, limit, |index, record, _| {
-        // A producer may claim the log's time for its batch; what is stored says who gave the records their time.
-        let timestamp = record.create_time(batch);
-        found.max_timestamp = found.max_timestamp.max(timestamp);
-        found.offsets_in_order &= record.offset_delta == index;
+        let timestamp = found.add(index, &record, batch);
         if let Some(refusal) = refuse(&record, timestamp, batch, rules, now_ms) {
             match refusal {
                 Refusal::Key => without_key += 1,
@@ -242,7 +284,7 @@ enum Refusal {
     Timestamp(String),
 }
 
-#[inline]
+#[inline(always)]
 fn refuse(
     record: &RecordView<'_>,
     timestamp: i64,
@@ -269,6 +311,8 @@ fn refuse(
     None
 }
 
+#[cfg(test)]
+mod direct_tests;
 #[cfg(test)]
 mod portability_tests;
 #[cfg(test)]

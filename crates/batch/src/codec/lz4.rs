@@ -6,6 +6,13 @@ use std::io::{self, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
+pub(super) const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+pub(super) const INDEPENDENT_BLOCKS: u8 = 0x20;
+pub(super) const BLOCK_CHECKSUMS: u8 = 0x10;
+pub(super) const CONTENT_SIZE: u8 = 0x08;
+pub(super) const CONTENT_CHECKSUM: u8 = 0x04;
+pub(super) const UNCOMPRESSED: u32 = 1 << 31;
+
 pub(super) type Unpacker<'a> = FrameDecoder<&'a [u8]>;
 
 pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
@@ -20,13 +27,6 @@ pub(super) fn is_portable(frame: &[u8]) -> bool {
 
 /// Returns the bytes after the frame.
 fn skip_portable_frame(frame: &[u8]) -> Option<&[u8]> {
-    const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-    const INDEPENDENT_BLOCKS: u8 = 0x20;
-    const BLOCK_CHECKSUMS: u8 = 0x10;
-    const CONTENT_SIZE: u8 = 0x08;
-    const CONTENT_CHECKSUM: u8 = 0x04;
-    const UNCOMPRESSED: u32 = 1 << 31;
-
     let (&[flags, _block_size], rest) = frame.strip_prefix(&MAGIC)?.split_first_chunk::<2>()?;
     if flags & INDEPENDENT_BLOCKS == 0 {
         return None;
@@ -51,7 +51,7 @@ fn skip_portable_frame(frame: &[u8]) -> Option<&[u8]> {
 }
 
 /// The block format requires this many literals at the end of a block. liblz4 checks it, and `lz4_flex` does not.
-const LAST_LITERALS: usize = 5;
+pub(super) const LAST_LITERALS: usize = 5;
 
 /// The number of literals in the last sequence of a compressed block.
 fn last_literals(block: &[u8]) -> Option<usize> {

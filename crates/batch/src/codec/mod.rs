@@ -3,6 +3,7 @@
 //! Unpacking always streams and always has a limit ([`DecompressionLimit`]): a kilobyte of a client's bytes can claim to be
 //! gigabytes. No codec here allocates more than its own window beyond what has been unpacked.
 
+pub(crate) mod direct;
 mod gzip;
 mod lz4;
 mod snappy;
