@@ -4,6 +4,7 @@
 //! for Kafka work: `kafka_server_brokertopicmetrics_messagesin_total{topic="orders"}`. Timings are summaries with quantiles,
 //! which is how the exporter prints Kafka's histograms.
 
+mod counter;
 pub mod escape;
 mod log;
 mod metrics;
@@ -11,8 +12,9 @@ mod recent;
 mod seldom;
 mod summary;
 
+pub use counter::Counter;
 pub use log::{Level, LogError, Loggers, ROOT, UnknownLevel};
-pub use metrics::{Counter, Gauge, Page, Registry};
+pub use metrics::{Gauge, Page, Registry};
 pub use recent::Recent;
 pub use seldom::Seldom;
 pub use summary::Summary;

@@ -2,22 +2,27 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use runtime::per_thread::PerThread;
+
 const BUCKETS_PER_POWER: usize = 4;
 const POWERS: usize = 40;
 const BUCKETS: usize = BUCKETS_PER_POWER * POWERS;
 
-/// Counts values into buckets without locks.
+/// Counts values into buckets without locks. Each thread has its own buckets.
+#[derive(Debug, Default)]
+pub struct Summary(PerThread<Shard>);
+
 #[derive(Debug)]
-pub struct Summary {
-    buckets: Box<[AtomicU64]>,
+struct Shard {
+    buckets: [AtomicU64; BUCKETS],
     sum: AtomicU64,
     largest: AtomicU64,
 }
 
-impl Default for Summary {
-    fn default() -> Summary {
-        let buckets = std::iter::repeat_with(AtomicU64::default).take(BUCKETS).collect();
-        Summary { buckets, sum: AtomicU64::new(0), largest: AtomicU64::new(0) }
+impl Shard {
+    #[cold]
+    fn new() -> Shard {
+        Shard { buckets: [const { AtomicU64::new(0) }; BUCKETS], sum: AtomicU64::new(0), largest: AtomicU64::new(0) }
     }
 }
 
@@ -29,61 +34,69 @@ impl Summary {
 
     /// Enters a value so many times.
     pub fn record_often(&self, value: u64, times: u64) {
-        self.buckets[bucket_of(value)].fetch_add(times, Ordering::Relaxed);
-        self.sum.fetch_add(value.wrapping_mul(times), Ordering::Relaxed);
-        self.raise(value);
+        self.add([(bucket_of(value), times)], value.wrapping_mul(times), value);
     }
 
     /// Enters everything that another summary holds.
     pub fn record_all(&self, other: &Summary) {
-        for (bucket, more) in self.buckets.iter().zip(other.buckets.iter()) {
-            bucket.fetch_add(more.load(Ordering::Relaxed), Ordering::Relaxed);
-        }
-        self.sum.fetch_add(other.sum(), Ordering::Relaxed);
-        self.raise(other.largest());
+        self.add(other.buckets().into_iter().enumerate(), other.sum(), other.largest());
     }
 
     /// The values that were entered after `earlier` was copied from this summary. The largest value stays that of all time.
     #[must_use]
     pub fn since(&self, earlier: &Summary) -> Summary {
-        let difference = |(now, then): (&AtomicU64, &AtomicU64)| {
-            AtomicU64::new(now.load(Ordering::Relaxed).saturating_sub(then.load(Ordering::Relaxed)))
-        };
-        Summary {
-            buckets: self.buckets.iter().zip(earlier.buckets.iter()).map(difference).collect(),
-            sum: AtomicU64::new(self.sum().wrapping_sub(earlier.sum())),
-            largest: AtomicU64::new(self.largest()),
+        let counts = self.buckets().into_iter().zip(earlier.buckets()).map(|(now, then)| now.saturating_sub(then));
+        let difference = Summary::default();
+        difference.add(counts.enumerate(), self.sum().wrapping_sub(earlier.sum()), self.largest());
+        difference
+    }
+
+    #[inline]
+    fn add(&self, counts: impl IntoIterator<Item = (usize, u64)>, sum: u64, largest: u64) {
+        let shard = self.0.get_or(Shard::new);
+        for (bucket, count) in counts {
+            shard.buckets[bucket].fetch_add(count, Ordering::Relaxed);
+        }
+        shard.sum.fetch_add(sum, Ordering::Relaxed);
+        // Mostly it is not the largest, and looking costs less than writing.
+        if largest > shard.largest.load(Ordering::Relaxed) {
+            shard.largest.fetch_max(largest, Ordering::Relaxed);
         }
     }
 
-    fn raise(&self, value: u64) {
-        // Mostly it is not the largest, and looking costs less than writing.
-        if value > self.largest() {
-            self.largest.fetch_max(value, Ordering::Relaxed);
+    /// The counts of all threads together.
+    fn buckets(&self) -> [u64; BUCKETS] {
+        let mut counts = [0; BUCKETS];
+        for shard in self.0.iter() {
+            for (count, bucket) in counts.iter_mut().zip(&shard.buckets) {
+                *count += bucket.load(Ordering::Relaxed);
+            }
         }
+        counts
     }
 
     /// How many values were entered.
     pub fn count(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+        self.buckets().iter().sum()
     }
 
     /// Their sum.
     pub fn sum(&self) -> u64 {
-        self.sum.load(Ordering::Relaxed)
+        self.0.iter().map(|shard| shard.sum.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
     }
 
     /// The largest of them.
     pub fn largest(&self) -> u64 {
-        self.largest.load(Ordering::Relaxed)
+        self.0.iter().map(|shard| shard.largest.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
     /// The value below which the share `quantile` (0 to 1) of all values lies; 0 without values.
     pub fn quantile(&self, quantile: f64) -> u64 {
-        let rank = (self.count() as f64 * quantile).ceil() as u64;
+        let buckets = self.buckets();
+        let rank = (buckets.iter().sum::<u64>() as f64 * quantile).ceil() as u64;
         let mut seen = 0;
-        for (index, bucket) in self.buckets.iter().enumerate() {
-            seen += bucket.load(Ordering::Relaxed);
+        for (index, count) in buckets.into_iter().enumerate() {
+            seen += count;
             if seen >= rank && seen > 0 {
                 return upper_end(index).min(self.largest());
             }

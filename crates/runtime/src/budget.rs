@@ -1,10 +1,15 @@
 //! Byte budgets: how much memory something may hold, and the right to hold a part of it. Who has to wait gets it in the order of
 //! coming: many small requests cannot keep a large one waiting for ever.
+//!
+//! Released bytes stay with the thread that acquired them, as credit for its next request, so a steady load writes
+//! nothing that threads share. All credit is collected before a request is rejected or has to wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Mutex, Notify};
+
+use crate::per_thread::{PerThread, shard_count};
 
 /// So many bytes may be held at once. Clones share the budget.
 #[derive(Clone, Debug)]
@@ -12,14 +17,62 @@ pub struct Budget(Arc<State>);
 
 #[derive(Debug)]
 struct State {
+    pool: Arc<Pool>,
+    accounts: PerThread<Arc<Account>>,
+    /// Held by the first waiter: it alone looks at what is given back. The others queue up for it.
+    turn: Mutex<()>,
+    lane: Option<Lane>,
+}
+
+/// What all threads share.
+#[derive(Debug, Default)]
+struct Pool {
     limit: usize,
-    used: AtomicUsize,
+    /// The most credit that one thread keeps.
+    max_credit: usize,
+    /// Bytes in permits and in credit.
+    reserved: AtomicUsize,
+    /// How often `reserved` was written.
+    writes: AtomicUsize,
     /// How many wait for what others give back. Nobody is woken while it is 0, which is the rule.
     waiting: AtomicUsize,
-    /// Held by the first of them: it alone looks at what is given back. The others queue up for it.
-    turn: Mutex<()>,
     freed: Notify,
-    lane: Option<Lane>,
+}
+
+/// One thread's credit. Permits refer to it, so their reference count is per thread too.
+#[derive(Debug)]
+#[repr(align(128))]
+struct Account {
+    pool: Arc<Pool>,
+    credit: AtomicUsize,
+}
+
+/// Applies `change` atomically and returns the previous value, unless `change` returns `None`.
+#[inline]
+fn update(value: &AtomicUsize, change: impl Fn(usize) -> Option<usize>) -> Option<usize> {
+    let mut seen = value.load(Ordering::SeqCst);
+    while let Err(now) = value.compare_exchange_weak(seen, change(seen)?, Ordering::SeqCst, Ordering::SeqCst) {
+        seen = now;
+    }
+    Some(seen)
+}
+
+impl Pool {
+    fn reserve(&self, bytes: usize) -> bool {
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        update(&self.reserved, |held| held.checked_add(bytes).filter(|&sum| held == 0 || sum <= self.limit)).is_some()
+    }
+
+    /// Takes bytes back, and wakes the first waiter even if there are none: it may find new credit.
+    fn release(&self, bytes: usize) {
+        if bytes > 0 {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+            self.reserved.fetch_sub(bytes, Ordering::SeqCst);
+        }
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            self.freed.notify_waiters();
+        }
+    }
 }
 
 /// Where large requests queue up before they may ask the budget itself.
@@ -49,7 +102,7 @@ impl Drop for Waiting<'_> {
 /// The right to hold some bytes; given back when dropped.
 #[derive(Debug)]
 pub struct Permit {
-    budget: Budget,
+    account: Arc<Account>,
     bytes: usize,
     /// The same bytes in the lane of large requests.
     lane: Option<Box<Permit>>,
@@ -68,24 +121,37 @@ impl Budget {
     }
 
     fn of(limit: usize, lane: Option<Lane>) -> Budget {
-        let (used, waiting) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Budget(Arc::new(State { limit, used, waiting, turn: Mutex::new(()), freed: Notify::new(), lane }))
+        let pool = Arc::new(Pool { limit, max_credit: limit / 2 / shard_count(), ..Pool::default() });
+        Budget(Arc::new(State { pool, accounts: PerThread::default(), turn: Mutex::new(()), lane }))
     }
 
-    /// Bytes held now.
+    /// Bytes held now. This reads every thread's credit; [`Budget::is_above`] usually does not.
     pub fn used(&self) -> usize {
-        self.0.used.load(Ordering::Relaxed)
+        let credit: usize = self.0.accounts.iter().map(|account| account.credit.load(Ordering::Relaxed)).sum();
+        self.0.pool.reserved.load(Ordering::Relaxed).saturating_sub(credit)
+    }
+
+    /// Are more than `bytes` held?
+    #[inline]
+    pub fn is_above(&self, bytes: usize) -> bool {
+        self.0.pool.reserved.load(Ordering::Relaxed) > bytes && self.used() > bytes
+    }
+
+    /// How often a thread's credit did not suffice, so that it wrote the count that all threads share.
+    pub fn shared_writes(&self) -> usize {
+        self.0.pool.writes.load(Ordering::Relaxed)
     }
 
     /// Bytes that may be held.
+    #[inline]
     pub fn limit(&self) -> usize {
-        self.0.limit
+        self.0.pool.limit
     }
 
     /// Is more than half of it held, or does somebody wait?
     pub fn is_contended(&self) -> bool {
-        let is_awaited = |budget: &Budget| budget.0.waiting.load(Ordering::Relaxed) > 0;
-        self.used() > self.limit() / 2 || is_awaited(self) || self.lane_of(usize::MAX).is_some_and(is_awaited)
+        let is_awaited = |budget: &Budget| budget.0.pool.waiting.load(Ordering::Relaxed) > 0;
+        self.is_above(self.limit() / 2) || is_awaited(self) || self.lane_of(usize::MAX).is_some_and(is_awaited)
     }
 
     fn lane_of(&self, bytes: usize) -> Option<&Budget> {
@@ -101,18 +167,28 @@ impl Budget {
     }
 
     fn take_in_turn(&self, bytes: usize) -> Option<Permit> {
-        if self.0.waiting.load(Ordering::SeqCst) > 0 { None } else { self.take(bytes) }
+        if self.0.pool.waiting.load(Ordering::SeqCst) > 0 { None } else { self.take(bytes) }
     }
 
     fn take(&self, bytes: usize) -> Option<Permit> {
-        let mut used = self.0.used.load(Ordering::SeqCst);
-        loop {
-            if used != 0 && used.saturating_add(bytes) > self.0.limit {
+        let pool = &self.0.pool;
+        let account = self.0.accounts.get_or(|| Arc::new(Account { pool: pool.clone(), credit: AtomicUsize::new(0) }));
+        // While a request larger than the budget is held, credit from its released parts must not be spent.
+        let has_credit = pool.reserved.load(Ordering::SeqCst) <= pool.limit
+            && update(&account.credit, |credit| credit.checked_sub(bytes)).is_some();
+        if !has_credit && !pool.reserve(bytes) {
+            self.collect_credit();
+            if !pool.reserve(bytes) {
                 return None;
             }
-            match self.0.used.compare_exchange_weak(used, used + bytes, Ordering::AcqRel, Ordering::Relaxed) {
-                Ok(_) => return Some(Permit { budget: self.clone(), bytes, lane: None }),
-                Err(now) => used = now,
+        }
+        Some(Permit { account: account.clone(), bytes, lane: None })
+    }
+
+    fn collect_credit(&self) {
+        for account in self.0.accounts.iter() {
+            if let Some(credit) = update(&account.credit, |credit| (credit > 0).then_some(0)) {
+                self.0.pool.release(credit);
             }
         }
     }
@@ -130,10 +206,10 @@ impl Budget {
             return permit;
         }
         // Counted before the next look: who gives back either sees the count, or was early enough for the look to find it.
-        let _waiting = Waiting::begin(&self.0.waiting);
+        let _waiting = Waiting::begin(&self.0.pool.waiting);
         let _turn = self.0.turn.lock().await;
         loop {
-            let freed = self.0.freed.notified();
+            let freed = self.0.pool.freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
             if let Some(permit) = self.take(bytes) {
@@ -157,7 +233,7 @@ impl Permit {
 
     /// Adds the right to hold what another permit of the same budget stands for.
     pub fn merge(&mut self, mut other: Permit) {
-        debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0), "permits of one budget");
+        debug_assert!(Arc::ptr_eq(&self.account.pool, &other.account.pool), "permits of one budget");
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
@@ -165,17 +241,17 @@ impl Permit {
     pub fn split(&mut self, bytes: usize) -> Permit {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Permit { budget: self.budget.clone(), bytes, lane: None }
+        Permit { account: self.account.clone(), bytes, lane: None }
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.budget.0.used.fetch_sub(self.bytes, Ordering::SeqCst);
-            if self.budget.0.waiting.load(Ordering::SeqCst) > 0 {
-                self.budget.0.freed.notify_waiters();
-            }
+            let Account { pool, credit } = &*self.account;
+            let kept = |credit: usize| self.bytes.min(pool.max_credit - credit);
+            let before = update(credit, |credit| Some(credit + kept(credit)));
+            pool.release(self.bytes - before.map_or(0, kept));
         }
     }
 }
@@ -194,6 +270,36 @@ mod tests {
         assert_eq!(budget.used(), 40);
         drop(second);
         assert!(budget.try_acquire(1_000).is_some(), "one request beyond the limit passes alone");
+    }
+
+    #[test]
+    fn a_steady_load_does_not_write_the_shared_count() {
+        let budget = Budget::new(1 << 30);
+        for _ in 0..1_000 {
+            drop([(); 5].map(|()| budget.try_acquire(16 << 10).expect("free")));
+        }
+        assert_eq!((budget.shared_writes(), budget.used()), (5, 0));
+        assert!(budget.try_acquire(1 << 30).is_some(), "the credit is collected");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 32)]
+    async fn credit_neither_exceeds_the_limit_nor_strands_a_waiter() {
+        const LIMIT: usize = 1 << 16;
+        let (budget, held) = (Budget::new(LIMIT), Arc::new(AtomicUsize::new(0)));
+        let mut tasks = tokio::task::JoinSet::new();
+        for seed in 0..32usize {
+            let (budget, held) = (budget.clone(), held.clone());
+            tasks.spawn(async move {
+                for round in 0..200 {
+                    let permit = budget.acquire(LIMIT >> ((seed * 7 + round * round) % 17)).await;
+                    assert!(held.fetch_add(permit.bytes(), Ordering::SeqCst) + permit.bytes() <= LIMIT);
+                    tokio::task::yield_now().await;
+                    held.fetch_sub(permit.bytes(), Ordering::SeqCst);
+                }
+            });
+        }
+        tasks.join_all().await;
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]

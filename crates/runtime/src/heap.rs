@@ -19,11 +19,50 @@ thread_local! {
 
 /// The allocator of the program.
 #[cfg(feature = "allocator")]
-pub type Allocator = Metered<mimalloc::MiMalloc>;
+pub type Allocator = Metered<Mimalloc>;
 
 /// What the program names as its global allocator.
 #[cfg(feature = "allocator")]
-pub const ALLOCATOR: Allocator = Metered(mimalloc::MiMalloc);
+pub const ALLOCATOR: Allocator = Metered(Mimalloc);
+
+/// mimalloc, through its faster entry point where a layout needs no special alignment.
+#[cfg(feature = "allocator")]
+#[derive(Debug)]
+pub struct Mimalloc;
+
+// SAFETY: every block of mimalloc is aligned to a word, and is freed and resized alike whichever call returned it.
+#[cfg(feature = "allocator")]
+unsafe impl GlobalAlloc for Mimalloc {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's promises are those that mimalloc needs.
+        unsafe {
+            if layout.align() <= size_of::<usize>() {
+                libmimalloc_sys::mi_malloc(layout.size()).cast()
+            } else {
+                mimalloc::MiMalloc.alloc(layout)
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as above.
+        unsafe { mimalloc::MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: as above.
+        unsafe { mimalloc::MiMalloc.realloc(block, layout, size) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: as above.
+        unsafe { mimalloc::MiMalloc.dealloc(block, layout) }
+    }
+}
 
 /// An allocator that counts what another one hands out.
 #[derive(Debug)]

@@ -5,12 +5,14 @@
 #![allow(clippy::disallowed_methods)]
 
 mod budget;
+mod buffered;
 mod clock;
 mod descriptors;
 mod disk;
 pub mod heap;
 mod host;
 mod names;
+pub mod per_thread;
 mod port;
 mod random;
 mod scheduler;
@@ -19,6 +21,7 @@ pub mod socket;
 mod thread;
 
 pub use budget::{Budget, Permit};
+pub use buffered::BufferedReads;
 pub use clock::Clock;
 pub use descriptors::Descriptors;
 pub use disk::{Disk, Entry, Fault, File, FileStamp, Lock, Open, SimulatedDisk, Space};

@@ -64,8 +64,7 @@ pub fn is_cached(slice: &FileSlice) -> bool {
         let read = rustix::io::preadv2(file, &mut [io::IoSliceMut::new(&mut byte)], last, flags);
         return !matches!(read, Err(rustix::io::Errno::AGAIN));
     }
-    let _ = slice;
-    true
+    slice.file.read_exact_if_cached_at(&mut [0], slice.position).unwrap_or(true)
 }
 
 /// Brings the slice into the page cache; may wait for the disk, so it belongs on a thread that may wait.
@@ -82,6 +81,17 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
         position += read as u64;
     }
     Ok(())
+}
+
+/// Sends bytes that more will follow at once, so that the kernel can put both into one packet (`MSG_MORE`).
+pub fn try_send_more(stream: &TcpStream, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
+    #[cfg(target_os = "linux")]
+    let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
+        socket2::SockRef::from(stream).send_vectored_with_flags(pieces, libc::MSG_MORE | libc::MSG_NOSIGNAL)
+    });
+    #[cfg(not(target_os = "linux"))]
+    let sent = stream.try_write_vectored(pieces);
+    sent
 }
 
 /// Sends as much of the slice, from `done` on, as the socket takes now. `WouldBlock` when it takes nothing.

@@ -6,8 +6,8 @@ use std::path::Path;
 
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
-    (0, &["types", "schema", "data"]),
-    (1, &["wire", "batch", "config", "runtime", "observe", "machine"]),
+    (0, &["types", "schema", "data", "runtime"]),
+    (1, &["wire", "batch", "config", "observe", "machine"]),
     (2, &["records", "security", "tls", "http-client", "streams-plan"]),
     (3, &["quorum", "metadata", "replication", "groups", "transactions", "storage", "net", "oauth"]),
     (4, &["client", "http"]),

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use runtime::BufferedReads;
 use tls::rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,12 +123,15 @@ impl Dialer {
 
     async fn secure(&self, stream: TcpStream, address: &str) -> Result<Box<dyn Stream>, ConnectFailure> {
         let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
-        let name = server_name(address)?;
+        let (name, stream) = (server_name(address)?, BufferedReads::new(stream));
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
             Ok(Err(error)) if is_closed(&error) => Err(ConnectFailure::ClosedInTlsHandshake),
             Ok(Err(error)) => Err(tls_failure(&error)),
-            Ok(Ok(stream)) => Ok(Box::new(stream)),
+            Ok(Ok(mut stream)) => {
+                stream.get_mut().0.enable();
+                Ok(Box::new(stream))
+            }
         }
     }
 

@@ -292,15 +292,27 @@ fn hand_off(work: &mut dyn FnMut()) {
 impl File {
     /// Like [`File::read_at`], but bytes that are not in the page cache are read in [`Disk::block_in_place`].
     pub fn read_cooperatively_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let cached = match &self.0 {
-            FileKind::Os(file) => file.read_cached_at(buffer, offset),
-            FileKind::Memory(_) => None,
-            FileKind::Simulated(file) => file.is_cold().then_some(0),
-        };
-        match cached {
+        match self.read_cached_at(buffer, offset) {
             None => self.read_at(buffer, offset),
             Some(done) if done == buffer.len() => Ok(done),
             Some(done) => Ok(done + Disk::block_in_place(|| self.read_at(&mut buffer[done..], offset + done as u64))?),
+        }
+    }
+
+    /// Like [`File::read_exact_at`], but returns false where it would have to wait for the disk or the file ends.
+    pub fn read_exact_if_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        match self.read_cached_at(buffer, offset) {
+            Some(done) => Ok(done == buffer.len()),
+            None => self.read_exact_at(buffer, offset).map(|()| true),
+        }
+    }
+
+    /// Reads as much as the page cache has. `None` if a plain read must be used.
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
+        match &self.0 {
+            FileKind::Os(file) => file.read_cached_at(buffer, offset),
+            FileKind::Memory(_) => None,
+            FileKind::Simulated(file) => file.is_cold().then_some(0),
         }
     }
 
