@@ -22,6 +22,8 @@ use crate::view::{BatchView, Batches};
 pub struct ProduceRules {
     /// `max.message.bytes`: bytes of a batch.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`: bytes of one record in a compressed batch, without its length prefix.
+    pub max_record_bytes: u32,
     /// `cleanup.policy` contains compact: every record needs a key.
     pub compacted: bool,
     /// `message.timestamp.type`.
@@ -43,6 +45,7 @@ impl Default for ProduceRules {
     fn default() -> ProduceRules {
         ProduceRules {
             max_message_bytes: 1024 * 1024 + 12,
+            max_record_bytes: u32::MAX,
             compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
@@ -56,6 +59,8 @@ impl Default for ProduceRules {
 
 /// So many refused records are named one by one; the batch is refused in any case.
 const MAX_RECORD_ERRORS: usize = 1000;
+/// The default of `max.decompressed.message.bytes`.
+const NO_RECORD_LIMIT: u32 = 2_147_483_639;
 
 /// A batch that may be appended: the header apart, the records shared.
 #[derive(Clone, Debug)]
@@ -141,6 +146,9 @@ pub fn validate_produce_streaming(
     };
     let found = accepted.map_or_else(|| check_records(&batch, rules, limit, now_ms), Ok)?;
 
+    if codec != Codec::None && rules.max_record_bytes < NO_RECORD_LIMIT {
+        check_record_sizes(&batch, rules.max_record_bytes, limit)?;
+    }
     let target = match rules.compression {
         Some(compression) if compression.codec() != codec => Some(compression),
         _ if !found.offsets_in_order || !found.is_portable => {
@@ -185,6 +193,21 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), BatchError> {
         return Err(BatchError::TooLarge { size, limit: rules.max_message_bytes });
     }
     Ok(())
+}
+
+/// A separate pass, so that topics without a limit do no work per record.
+#[cold]
+fn check_record_sizes(batch: &BatchView<'_>, max_bytes: u32, limit: DecompressionLimit) -> Result<(), BatchError> {
+    let prefix_bytes = (u64::BITS - (u64::from(max_bytes) << 1).leading_zeros()).div_ceil(7);
+    let mut result = Ok(());
+    crate::record::walk_records(batch, limit, |index, _, size| {
+        if size <= (max_bytes + prefix_bytes) as usize {
+            return ControlFlow::Continue(());
+        }
+        result = Err(BatchError::Record { index, reason: "it is larger than max.decompressed.message.bytes" });
+        ControlFlow::Break(())
+    })?;
+    result
 }
 
 fn check_header(header: &Header) -> Result<(), BatchError> {

@@ -187,6 +187,21 @@ fn batch_that_outgrows_the_limit_by_conversion_is_refused() {
 }
 
 #[test]
+fn record_limit_applies_to_the_body_of_compressed_records() {
+    for (value_bytes, body_bytes) in [(57, 63), (58, 64), (5000, 5007)] {
+        let batch = |codec| {
+            let mut builder = BatchBuilder::new(0).compression(Compression::new(codec));
+            builder.append(NOW, None, Some(&vec![1; value_bytes]), &[]);
+            builder.build().unwrap()
+        };
+        let rules = |max_record_bytes| ProduceRules { max_record_bytes, ..ProduceRules::default() };
+        assert!(validate_produce(&batch(Codec::Zstd), &rules(body_bytes), NOW).is_ok());
+        refused("too large", batch(Codec::Zstd), &rules(body_bytes - 1), ErrorCode::InvalidRecord);
+        assert!(validate_produce(&batch(Codec::None), &rules(1), NOW).is_ok());
+    }
+}
+
+#[test]
 fn bomb_of_records_is_refused_within_the_limit() {
     // A hundred million records of seven bytes each would be 700 MB: far above what 64 KiB of packed bytes may become.
     let zeros = vec![0u8; 300 << 20];

@@ -131,6 +131,7 @@ fn rules(options: &TopicOptions) -> TopicRules {
     TopicRules {
         produce: ProduceRules {
             max_message_bytes: options.max_message_bytes as usize,
+            max_record_bytes: options.max_decompressed_message_bytes as u32,
             compacted: options.cleanup_policy.compact,
             timestamp_type: match options.message_timestamp_type {
                 TimestampType::CreateTime => batch::TimestampType::CreateTime,
