@@ -82,6 +82,10 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
+    pub(crate) fn has_flush_rule(&self) -> bool {
+        self.flush_messages.min(self.flush_ms) < i64::MAX
+    }
+
     /// Entries that fit in an offset index.
     pub(crate) fn max_offset_entries(&self) -> usize {
         self.segment_index_bytes as usize / crate::format::index::OFFSET_ENTRY_LENGTH

@@ -61,14 +61,14 @@ async fn new_producers_are_refused_and_known_ones_are_not_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_segment_with_large_indexes_is_closed_early() {
+async fn large_indexes_leave_memory_without_a_roll() {
     const BATCHES: usize = 70_000;
     let set = [("vltava.index.memory.bytes", MIB), ("log.index.interval.bytes", "0")];
     let (broker, mut client) = with_topic(&set).await;
     let batches = (0..BATCHES).map(|_| with_record(BatchBuilder::new(0), b"v"));
     assert_eq!(write(&mut client, batches).await.0, ErrorCode::None);
     let segments = || broker.metric("kafka_log_log_numlogsegments{topic=\"t\",partition=\"0\"}");
-    eventually("it is closed", async || segments() == Some(2.0) && used(&broker, "indexes") < 1_048_576.0).await;
+    eventually("they are evicted", async || segments() == Some(1.0) && used(&broker, "indexes") < 1_048_576.0).await;
     assert_eq!(committed_values(&mut client, "t", 0).await.len(), BATCHES);
 }
 

@@ -17,7 +17,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         ("offsets", offsets, "vltava.offset.memory.bytes"),
         ("transactions", transactions, "vltava.transaction.memory.bytes"),
         ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
-        ("indexes", node.memory.logs.index_bytes(), "vltava.index.memory.bytes"),
+        ("indexes", node.memory.logs.index_bytes() + node.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
         ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),
         ("node", runtime::resident_bytes().unwrap_or(0) as usize, "vltava.memory.bytes"),
     ];

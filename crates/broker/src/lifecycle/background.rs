@@ -61,7 +61,12 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
     group.spawn(room::watch(node.clone(), group.clone()));
     repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
-    repeat_blocking(node, group, every("log.flush.offset.checkpoint.interval.ms"), checkpoint);
+    // One task for each directory, so that a slow disk does not delay the others.
+    for directory in node.directories.with_metadata().cloned() {
+        let interval = every("log.flush.offset.checkpoint.interval.ms");
+        repeat_blocking(node, group, interval, move |node| checkpoint(node, &directory));
+    }
+    log_memory::limit_tails(node);
     let written = Arc::new(AtomicU64::new(0));
     repeat_blocking(node, group, every("replica.high.watermark.checkpoint.interval.ms"), move |node| {
         high_watermarks(node, &written);
@@ -72,7 +77,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         flush(node);
         trim(node);
-        log_memory::close_segments(node);
+        log_memory::shrink_indexes(node);
         log_memory::warn_of_segments(node);
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
@@ -166,8 +171,8 @@ fn spare_descriptors(node: &Node) {
     }
 }
 
-fn checkpoint(node: &Node) {
-    for (directory, logs) in usable(node) {
+fn checkpoint(node: &Node, directory: &Arc<LogDirectory>) {
+    for (_, logs) in usable(node).filter(|(other, _)| Arc::ptr_eq(other, directory)) {
         if let Err(error) = directory.checkpoint(&logs) {
             tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the recovery points");
         }

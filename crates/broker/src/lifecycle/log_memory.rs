@@ -1,10 +1,10 @@
-//! Takes memory back from logs: producers that have fallen silent are forgotten early, and segments with large indexes are closed early.
+//! Takes memory back from logs: producers that have fallen silent are forgotten early, and large indexes move to their files.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use observe::Seldom;
-use storage::{LogMemory, StorageError};
+use storage::{Log, LogMemory, StorageError};
 
 use crate::node::Node;
 use crate::partition::Partition;
@@ -30,18 +30,38 @@ pub(crate) fn forget_silent(memory: &LogMemory, limit: usize, partitions: impl F
     }
 }
 
-/// Where indexes take too much, closes the segments with the largest ones until a quarter is free. Waits for the disk.
-pub(crate) fn close_segments(node: &Node) {
-    let (memory, limit) = (&node.memory.logs, node.settings.get_long("vltava.index.memory.bytes") as usize);
-    if memory.index_bytes() <= limit {
-        return;
+fn index_limit(node: &Node) -> usize {
+    node.settings.get_long("vltava.index.memory.bytes") as usize
+}
+
+/// Tail caches borrow the index memory that is unused.
+pub(crate) fn limit_tails(node: &Node) {
+    node.memory.logs.limit_tails(index_limit(node) / 8 * 7);
+}
+
+/// Keeps indexes and tail caches within their limit. Waits for the disk.
+pub(crate) fn shrink_indexes(node: &Node) {
+    let (memory, limit) = (&node.memory.logs, index_limit(node));
+    let is_over = || memory.index_bytes() + memory.tail_bytes() > limit;
+    if is_over() {
+        shrink_largest(node, limit.saturating_sub(memory.tail_bytes()) / 2, Log::evict_index);
     }
+    if is_over() {
+        node.all_partitions().iter().for_each(|partition| partition.log().release_tail());
+    }
+    // Only a roll frees the list of aborted transactions.
+    if memory.index_bytes() > limit {
+        shrink_largest(node, limit / 4 * 3, Log::roll);
+    }
+}
+
+/// Shrinks the largest indexes until all take at most `target` bytes.
+fn shrink_largest(node: &Node, target: usize, shrink: fn(&Log) -> Result<(), StorageError>) {
+    let memory = &node.memory.logs;
     let mut partitions = node.all_partitions();
     partitions.sort_by_cached_key(|partition| Reverse(partition.log().index_bytes()));
-    for partition in
-        partitions.iter().take_while(|it| memory.index_bytes() > limit / 4 * 3 && it.log().index_bytes() > 0)
-    {
-        match partition.log().roll() {
+    for partition in partitions.iter().take_while(|it| memory.index_bytes() > target && it.log().index_bytes() > 0) {
+        match shrink(partition.log()) {
             Ok(())
             | Err(
                 StorageError::Offline { .. }
@@ -49,7 +69,7 @@ pub(crate) fn close_segments(node: &Node) {
                 | StorageError::DiskFull { .. }
                 | StorageError::TooManyFiles,
             ) => {}
-            Err(error) => tracing::error!(%partition, %error, "cannot roll a segment"),
+            Err(error) => tracing::error!(%partition, %error, "cannot free the memory of an index"),
         }
     }
 }

@@ -18,6 +18,10 @@ use crate::format::offset_checkpoint::{self, Offsets};
 use crate::log::Log;
 use crate::names;
 
+/// A checkpoint starts a thread for each this many changed logs. The file system merges concurrent fsyncs.
+const LOGS_PER_THREAD: usize = 32;
+const MAX_CHECKPOINT_THREADS: usize = 4;
+
 /// CRC and length of what each file holds.
 pub(super) type Written = HashMap<&'static str, (u32, usize)>;
 
@@ -29,15 +33,11 @@ impl LogDirectory {
     /// that fails keeps its old recovery point, and does not keep the others from theirs; the first failure is given back. One that was
     /// deleted since the list was made is none.
     pub fn checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
-        let mut failure = Ok(());
-        for log in logs {
-            if let Err(error) = log.checkpoint()
-                && failure.is_ok()
-                && !matches!(error, StorageError::Deleted { .. })
-            {
-                failure = Err(error);
-            }
-        }
+        // A simulated disk needs a repeatable order.
+        let changed = if self.disk.is_memory() { 0 } else { logs.iter().filter(|log| log.needs_checkpoint()).count() };
+        let threads = (changed / LOGS_PER_THREAD).min(MAX_CHECKPOINT_THREADS);
+        let results = on_threads(threads, logs, |log| log.raise_recovery_point(true));
+        let failure = results.into_iter().filter(|it| !matches!(it, Err(StorageError::Deleted { .. }))).collect();
         self.write_recovery_points(logs)?;
         self.write_log_starts(logs)?;
         failure

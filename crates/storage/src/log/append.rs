@@ -1,8 +1,6 @@
 //! Appends: a leader's, which get their offsets here, and those of followers and of the metadata log, which carry them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use batch::{BatchError, Batches, Header, TimestampType};
 use bytes::Bytes;
@@ -12,11 +10,6 @@ use super::group::{Group, Outcome};
 use super::writer::OpenLog;
 use super::{Append, AppendInfo, Log, LogOptions, Origin};
 use crate::error::StorageError;
-
-/// A write that takes so long was kept waiting.
-const SLOW: Duration = Duration::from_millis(10);
-/// A disk that is busy stays so for a while.
-const REMEMBERED: Duration = Duration::from_secs(10);
 
 /// A batch that has its place in the log and waits for its write.
 #[derive(Debug)]
@@ -54,7 +47,7 @@ impl Log {
     /// Appends batches in order, in one write where they fit in one segment. Each has its own result: a batch that is refused
     /// does not keep the others out, a write that fails fails for all that it held.
     pub fn append_all(&self, appends: &[Append]) -> Vec<Result<AppendInfo, StorageError>> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let refused = |append: &Append, error: StorageError| {
             self.note_refused_batch(append.batch.header(), &error);
             error
@@ -75,14 +68,14 @@ impl Log {
     /// Gives a batch its place in the log. It is not in the log yet: that comes with the next [`Log::write_queued`], in one write
     /// with all others that were queued by then. Whoever queues must call that, and soon.
     pub fn queue(&self, append: &Append) -> Result<Queued, StorageError> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let queued = self.opened_for(&mut writer, append.origin).and_then(|open| self.queue_in(open, append));
         queued.inspect_err(|error| self.note_refused_batch(append.batch.header(), error))
     }
 
     /// Writes what is queued; [`Queued::written`] has the results.
     pub fn write_queued(&self) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         if let Some(open) = writer.opened() {
             self.write_queue(open);
         }
@@ -93,26 +86,11 @@ impl Log {
         self.writer.try_lock().is_some_and(|mut writer| writer.opened().is_none_or(|open| open.queue.is_none()))
     }
 
-    /// Did a write keep its thread waiting a short while ago? Then the next may, too, and does not belong on a thread that others
-    /// wait for.
-    #[inline]
-    pub fn is_slow(&self) -> bool {
-        self.is_before(&self.slow_until)
-    }
-
-    /// A write began then and is over.
-    pub(super) fn note_pace(&self, began: Duration) {
-        let now = self.clock.monotonic();
-        if now.saturating_sub(began) >= SLOW {
-            self.slow_until.store((now + REMEMBERED).as_nanos() as u64, Ordering::Relaxed);
-        }
-    }
-
     /// Writes what is queued. Those who queued it get to know what became of it.
     pub(super) fn write_queue(&self, open: &mut OpenLog) {
         let Some(group) = open.queue.take() else { return };
         match self.home.check() {
-            Ok(()) => drop(self.write_group(open, group)),
+            Ok(()) => drop(self.write_group(open, group, &self.options.load())),
             // The directory went offline since it was queued: nothing more is written to it.
             Err(error) => group.refuse(open, error),
         }
@@ -126,7 +104,7 @@ impl Log {
         }
         if let Some(info) = self.duplicate(open, append) {
             // What it repeats may itself be waiting for its write.
-            return Ok(Queued { info, outcome: open.queue.as_ref().map(Group::outcome) });
+            return Ok(Queued { info, outcome: open.queue.as_mut().map(Group::outcome) });
         }
         if append.origin != Origin::RaftLeader {
             self.check_leadership(open, append.leader_epoch)?;
@@ -146,7 +124,7 @@ impl Log {
         let added = group.add(open, header, append.batch.body().clone(), append.origin, &options);
         let queued = added.map(|()| Queued { info: self.info(&header), outcome: Some(group.outcome()) });
         if group.is_large(open) {
-            let _ = self.write_group(open, group);
+            let _ = self.write_group(open, group, &options);
         } else if !group.is_empty() {
             open.queue = Some(group);
         }
@@ -243,7 +221,7 @@ impl Log {
         let batches = check_placed(records, origin, epoch)?;
         let (Some((first, _)), Some((last, _))) = (batches.first(), batches.last()) else { return Ok(None) };
         let info = AppendInfo { last_offset: last.last_offset(), ..self.info(first) };
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let open = self.opened(&mut writer)?;
         let mut group = Group::new(self.log_end_offset(), open);
         let log_end = group.next_offset;
@@ -251,10 +229,10 @@ impl Log {
         if info.base_offset < log_end || gap {
             return Err(StorageError::UnexpectedOffset { first: info.base_offset, last: info.last_offset, log_end });
         }
+        let options = self.options.load();
         for (header, body) in batches {
-            let options = self.options.load();
             if self.must_roll(open, &options, &header, group.position) {
-                self.write_group(open, group)?;
+                self.write_group(open, group, &options)?;
                 self.roll_at(open, segment_base_for(&header, self.log_end_offset()))?;
                 group = Group::new(self.log_end_offset(), open);
             }
@@ -263,7 +241,7 @@ impl Log {
                 return Err(error);
             }
         }
-        self.write_group(open, group)?;
+        self.write_group(open, group, &options)?;
         Ok(Some(info))
     }
 }

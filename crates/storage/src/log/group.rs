@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use batch::{EndTransactionMarker, Header, first_record};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use types::{LeaderEpoch, Offset, canary};
 
+use super::memory::Counted;
 use super::state::{Place, Transactions};
+use super::tail::{MAX_CACHED_WRITE, Tail};
 use super::writer::OpenLog;
 use super::{Log, Origin};
 use crate::error::StorageError;
@@ -44,12 +46,6 @@ const QUEUE_BYTES: u64 = 128 * 1024;
 /// A queue of so many batches is written at once: one system call takes no more pieces.
 const QUEUE_BATCHES: usize = 512;
 
-/// A producer has so many requests under way.
-const USUAL_BATCHES: usize = 5;
-
-/// What a reader waits for stays in memory until the next append if it is no larger: it need not be read from the file again.
-const FOLLOWED_BYTES: u64 = 4 * 1024;
-
 /// The batches of one write to one segment.
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -58,17 +54,13 @@ pub(crate) struct Group {
     pub(super) next_offset: Offset,
     /// Position after the last batch.
     pub(super) position: u64,
-    outcome: Arc<Outcome>,
+    /// `None` until a caller waits for it.
+    outcome: Option<Arc<Outcome>>,
 }
 
 impl Group {
     pub(super) fn new(next_offset: Offset, open: &OpenLog) -> Group {
-        Group {
-            planned: Vec::with_capacity(USUAL_BATCHES),
-            next_offset,
-            position: open.active.size,
-            outcome: Arc::default(),
-        }
+        Group { planned: Vec::with_capacity(1), next_offset, position: open.active.size, outcome: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -81,8 +73,14 @@ impl Group {
     }
 
     /// Will say what became of the write.
-    pub(super) fn outcome(&self) -> Arc<Outcome> {
-        self.outcome.clone()
+    pub(super) fn outcome(&mut self) -> Arc<Outcome> {
+        self.outcome.get_or_insert_default().clone()
+    }
+
+    fn finish(&mut self, result: Result<(), StorageError>) {
+        if let Some(outcome) = self.outcome.take() {
+            let _ = outcome.set(result);
+        }
     }
 
     /// Checks the batch's producer and takes the batch in; its offsets are final.
@@ -120,16 +118,15 @@ impl Group {
     /// All of it in one piece.
     fn bytes(&self) -> Bytes {
         let pieces = self.planned.iter().flat_map(Planned::pieces);
-        let mut bytes = BytesMut::with_capacity(pieces.clone().map(<[u8]>::len).sum());
+        let mut bytes = Vec::with_capacity(pieces.clone().map(<[u8]>::len).sum());
         pieces.for_each(|piece| bytes.extend_from_slice(piece));
-        bytes.freeze()
+        bytes.into()
     }
 
     /// It will not be written, for this reason.
     pub(super) fn refuse(mut self, open: &mut OpenLog, error: StorageError) {
         self.undo(open);
-        // Nobody else sets it.
-        let _ = self.outcome.set(Err(error));
+        self.finish(Err(error));
     }
 
     /// The write failed, or will not be tried: nothing of it happened.
@@ -147,7 +144,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         if !self.planned.is_empty() {
             let reason = "the log was closed before the batch was written".into();
-            let _ = self.outcome.set(Err(StorageError::Offline { reason }));
+            self.finish(Err(StorageError::Offline { reason }));
         }
     }
 }
@@ -164,29 +161,48 @@ pub(super) fn end_marker(header: &Header, body: &[u8]) -> Result<Option<(EndTran
 
 impl Log {
     /// Writes the group and publishes what it changes. After an error the log is as if the group had never been there.
-    pub(super) fn write_group(&self, open: &mut OpenLog, mut group: Group) -> Result<(), StorageError> {
+    pub(super) fn write_group(
+        &self,
+        open: &mut OpenLog,
+        mut group: Group,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
         if group.is_empty() {
             return Ok(());
         }
-        let written = self.write_and_take_in(open, &mut group);
+        let written = self.write_and_take_in(open, &mut group, options);
         if let Err(error) = &written {
             group.planned.iter().for_each(|planned| self.note_refused_batch(&planned.header, error));
             group.undo(open);
         }
-        // Nobody else sets it.
-        let _ = group.outcome.set(written.clone());
+        group.finish(written.clone());
         written
     }
 
     /// What is still planned afterwards is not in the log.
-    fn write_and_take_in(&self, open: &mut OpenLog, group: &mut Group) -> Result<(), StorageError> {
+    fn write_and_take_in(
+        &self,
+        open: &mut OpenLog,
+        group: &mut Group,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
         let (start, began) = (open.active.size, self.clock.monotonic());
-        let zeros = self.make_headroom(&mut open.active, group.position, began)?;
-        let mut pieces = Vec::with_capacity(group.planned.len() * 2);
-        pieces.extend(group.planned.iter().flat_map(Planned::pieces).map(IoSlice::new));
-        pieces.extend(padding::zeros(zeros));
-        if let Err(error) = open.active.file.write_all_at(&pieces, start) {
-            drop(pieces);
+        let zeros = self.make_headroom(&mut open.active, group.position, began, options)?;
+        let to_cache = self.writes_to_cache.load(Ordering::Relaxed);
+        self.writes_to_cache.store(to_cache.saturating_sub(1), Ordering::Relaxed);
+        let bytes = (to_cache > 0 && group.position - start <= MAX_CACHED_WRITE).then(|| group.bytes());
+        let file = &open.active.file;
+        let written = match (&bytes, &group.planned[..], zeros) {
+            (Some(bytes), _, 0) => file.write_all_at(&[IoSlice::new(bytes)], start),
+            (None, [only], 0) => file.write_all_at(&only.pieces().map(IoSlice::new), start),
+            _ => {
+                let mut pieces = Vec::with_capacity(group.planned.len() * 2);
+                pieces.extend(group.planned.iter().flat_map(Planned::pieces).map(IoSlice::new));
+                pieces.extend(padding::zeros(zeros));
+                file.write_all_at(&pieces, start)
+            }
+        };
+        if let Err(error) = written {
             // Part of it may be in the file. If that cannot be cut off again, nobody can tell what the file holds.
             if let Err(error) = open.active.file.set_len(start) {
                 let error = open.active.segment.failed("truncate", error);
@@ -195,26 +211,24 @@ impl Log {
             open.active.headroom.forget();
             return Err(open.active.segment.failed("append to", error));
         }
-        self.note_pace(began);
-        self.take_in(open, group)
+        self.note_write(began, group.position - start + zeros);
+        self.take_in(open, group, bytes, options)
     }
 
     /// The group is in the file: indexes, epochs, transactions and readers get to know it.
-    fn take_in(&self, open: &mut OpenLog, group: &mut Group) -> Result<(), StorageError> {
-        let options = self.options.load();
-        let base_offset = open.active.segment.base_offset;
-        open.active.segment.with_index(|index| {
-            for planned in &group.planned {
-                index.add(base_offset, planned.position, &planned.header, options.index_interval_bytes);
-            }
-        });
+    fn take_in(
+        &self,
+        open: &mut OpenLog,
+        group: &mut Group,
+        bytes: Option<Bytes>,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
+        let (base_offset, start) = (open.active.segment.base_offset, open.active.size);
         if open.active.size == 0
             && let Some(first) = group.planned.first()
         {
             open.active.first_timestamp = Some(first.header.max_timestamp()).filter(|&timestamp| timestamp >= 0);
         }
-        let is_followed = self.is_followed.load(Ordering::Relaxed) && self.is_followed.swap(false, Ordering::Relaxed);
-        let bytes = (is_followed && group.position - open.active.size <= FOLLOWED_BYTES).then(|| group.bytes());
         open.active.size = group.position;
         open.producers.set_end(group.next_offset);
         self.producer_count.store(open.producers.len(), Ordering::Relaxed);
@@ -223,7 +237,13 @@ impl Log {
         if let Err(error) = &beside {
             self.home.health().fail(error);
         }
-        self.publish(|state, transactions| {
+        let batches = group.planned.iter().map(|planned| (planned.position, &planned.header));
+        let (index_entries, index_memory) = open.active.segment.index_batches(batches, options.index_interval_bytes);
+        open.active.index_entries = index_entries;
+        let segments = self.publish(|state, transactions| {
+            if state.tail.is_empty() {
+                state.tail = Tail::at(state.end.offset, start);
+            }
             for planned in &group.planned {
                 let place = Place { segment: base_offset, position: planned.position };
                 note_transaction(transactions, planned, place);
@@ -232,10 +252,11 @@ impl Log {
             let place = Place { segment: base_offset, position: group.position };
             state.end.offset = group.next_offset;
             state.end.place = Some(place);
-            state.recent.push(group.next_offset, group.position, bytes);
+            state.tail.push((group.next_offset, group.position), bytes, state.high_watermark.offset, &options.memory);
+            state.segments.len()
         });
         group.planned.clear();
-        self.count_memory(open);
+        Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segments);
         beside
     }
 

@@ -18,6 +18,7 @@ use super::Log;
 use super::writer::Active;
 use crate::error::StorageError;
 use crate::format::padding;
+use crate::options::LogOptions;
 use crate::segment::Room;
 
 /// From this size on, a segment's blocks are put aside before they are written.
@@ -69,8 +70,14 @@ impl Headroom {
 
 impl Log {
     /// The batches of the active segment are about to grow to `end`. So many zeros are to be written with them.
-    pub(super) fn make_headroom(&self, active: &mut Active, end: u64, now: Duration) -> Result<u64, StorageError> {
-        let length = self.padded_length(active, end, now).unwrap_or(end);
+    pub(super) fn make_headroom(
+        &self,
+        active: &mut Active,
+        end: u64,
+        now: Duration,
+        options: &LogOptions,
+    ) -> Result<u64, StorageError> {
+        let length = self.padded_length(active, end, now, options).unwrap_or(end);
         self.reserve(active, length)?;
         if length > end {
             active.headroom.padded = length;
@@ -81,8 +88,7 @@ impl Log {
     }
 
     /// The file's new length, where it is to get new padding.
-    fn padded_length(&self, active: &mut Active, end: u64, now: Duration) -> Option<u64> {
-        let options = self.options.load();
+    fn padded_length(&self, active: &mut Active, end: u64, now: Duration, options: &LogOptions) -> Option<u64> {
         active.headroom.count_write(now, options.padding_writes_per_second?);
         let written = end - active.size;
         if end <= active.headroom.padded || !active.headroom.is_busy || written >= LARGE_WRITE {
@@ -102,6 +108,8 @@ impl Log {
         let has_room =
             |disk: &Disk| disk.free_space(&self.home.path()).is_ok_and(|space| space.available > RESERVE_LEAVES);
         if !has_room(&self.home.disk) {
+            // Not one `statvfs` for each write.
+            active.headroom.reserved = end + RESERVE_FROM;
             return Ok(());
         }
         let limit = u64::from(self.options.load().segment_bytes);

@@ -1,6 +1,7 @@
 //! The leader epochs of a log, and when their file is read and written.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use types::{LeaderEpoch, Offset};
 
@@ -74,11 +75,9 @@ fn epochs_of_batches(segments: &[Arc<Segment>]) -> Result<Epochs, StorageError> 
 
 impl Log {
     /// The latest leader epoch of the log's batches.
+    #[inline]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        match &*self.epochs.read() {
-            EpochsOnDemand::Latest(latest) => *latest,
-            EpochsOnDemand::Loaded { epochs, .. } => epochs.latest(),
-        }
+        LeaderEpoch::try_from(self.latest_epoch.load(Ordering::Acquire)).ok()
     }
 
     /// This node leads from here on: the epoch begins at the log's end, before it has any record. Reaches the file together with
@@ -93,6 +92,9 @@ impl Log {
     /// Where the largest epoch ends that is not above this one.
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> Result<EpochEnd, StorageError> {
         let log_end = self.log_end_offset();
+        if epoch >= 0 && self.latest_epoch() == Some(epoch) && self.log_start_offset() < log_end {
+            return Ok(EpochEnd { epoch, end_offset: log_end });
+        }
         self.with_epochs(|epochs| epochs.end_of(epoch, log_end))
     }
 
@@ -122,6 +124,7 @@ impl Log {
         }
         let EpochsOnDemand::Loaded { epochs, changed, .. } = &mut *slot else { unreachable!("loaded above") };
         let (result, news) = work(epochs);
+        self.latest_epoch.store(epochs.latest().map_or(i64::MIN, i64::from), Ordering::Release);
         *changed |= news;
         Ok(result)
     }

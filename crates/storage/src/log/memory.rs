@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use batch::Header;
 
 use super::Log;
+use super::tail::{LEASED_BYTES, Tail};
 use super::writer::OpenLog;
 use crate::Origin;
 use crate::error::StorageError;
@@ -22,6 +23,8 @@ struct Counts {
     producers: AtomicUsize,
     indexes: AtomicUsize,
     segments: AtomicUsize,
+    tails: AtomicUsize,
+    tail_limit: AtomicUsize,
     producer_limit: usize,
     segment_limit: usize,
 }
@@ -29,8 +32,25 @@ struct Counts {
 impl LogMemory {
     /// While producers take so many bytes, logs refuse those that they do not know yet. While there are so many segments, only large ones are closed.
     pub fn new(producer_limit: usize, segment_limit: usize) -> LogMemory {
-        let (producers, indexes, segments) = Default::default();
-        LogMemory(Arc::new(Counts { producers, indexes, segments, producer_limit, segment_limit }))
+        let (producers, indexes, segments, tails, tail_limit) = Default::default();
+        LogMemory(Arc::new(Counts { producers, indexes, segments, tails, tail_limit, producer_limit, segment_limit }))
+    }
+
+    /// Lets logs enlarge their tail caches while these and the indexes together stay within this many bytes.
+    pub fn limit_tails(&self, bytes: usize) {
+        self.0.tail_limit.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes that enlarged tail caches may take. [`Log::release_tail`] frees those of a log.
+    pub fn tail_bytes(&self) -> usize {
+        self.0.tails.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn lease_tail(&self) -> Option<TailLease> {
+        let (used, limit) = (self.tail_bytes(), self.0.tail_limit.load(Ordering::Relaxed));
+        let is_granted = used + LEASED_BYTES + self.index_bytes() <= limit
+            && self.0.tails.compare_exchange(used, used + LEASED_BYTES, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+        is_granted.then(|| TailLease(self.clone()))
     }
 
     /// Segments of the logs that were opened for writing.
@@ -57,7 +77,7 @@ impl LogMemory {
         if self.is_full() { Err(StorageError::TooManyProducers { limit: self.0.producer_limit }) } else { Ok(()) }
     }
 
-    /// Bytes that indexes take. [`Log::roll`] frees those of a log.
+    /// Bytes that indexes take. [`Log::evict_index`] and [`Log::roll`] free those of a log.
     pub fn index_bytes(&self) -> usize {
         self.0.indexes.load(Ordering::Relaxed)
     }
@@ -76,6 +96,16 @@ impl PartialEq for LogMemory {
     }
 }
 
+/// Memory for one enlarged tail cache. It has a fixed size, so that appends write no shared counter.
+#[derive(Debug)]
+pub(super) struct TailLease(LogMemory);
+
+impl Drop for TailLease {
+    fn drop(&mut self) {
+        self.0.0.tails.fetch_sub(LEASED_BYTES, Ordering::Relaxed);
+    }
+}
+
 /// One log's part of the counts; taken out of them when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted {
@@ -91,6 +121,20 @@ struct Part {
 }
 
 impl Counted {
+    /// Replaces the log's part if it has changed.
+    pub(super) fn update(
+        counted: &mut Option<Counted>,
+        of: &LogMemory,
+        producers: &Producers,
+        index: usize,
+        segments: usize,
+    ) {
+        let part = Part { producers: producers.bytes(), index, segments };
+        if !counted.as_ref().is_some_and(|it| (&it.of, it.part) == (of, part)) {
+            *counted = Some(Counted::new(of, part));
+        }
+    }
+
     fn new(of: &LogMemory, part: Part) -> Counted {
         of.0.producers.fetch_add(part.producers, Ordering::Relaxed);
         of.0.indexes.fetch_add(part.index, Ordering::Relaxed);
@@ -128,11 +172,24 @@ impl Log {
 
     /// The same, with so many bytes of index.
     pub(super) fn count(&self, counted: &mut Option<Counted>, producers: &Producers, index: usize) {
-        let part = Part { producers: producers.bytes(), index, segments: self.segment_count() };
-        let memory = &self.options.load().memory;
-        if !counted.as_ref().is_some_and(|it| (&it.of, it.part) == (memory, part)) {
-            *counted = Some(Counted::new(memory, part));
+        Counted::update(counted, &self.options.load().memory, producers, index, self.segment_count());
+    }
+
+    /// Empties the tail cache. The next writes fill it again.
+    pub fn release_tail(&self) {
+        drop::<Tail>(self.publish(|state, _| std::mem::take(&mut state.tail)));
+    }
+
+    /// Moves the active segment's index entries to their files, except for the last few. Waits for the disk.
+    pub fn evict_index(&self) -> Result<(), StorageError> {
+        self.home.check()?;
+        let active = self.lock_writer().opened().map(|open| (self.truncation_count(), open.active.segment.clone()));
+        let Some((truncations, segment)) = active else { return Ok(()) };
+        self.unless_truncated(truncations, || segment.write_index().map(|()| segment.evict_index()))?;
+        if let Some(open) = self.lock_writer().opened() {
+            self.count_memory(open);
         }
+        Ok(())
     }
 
     /// Its part of [`LogMemory::index_bytes`].

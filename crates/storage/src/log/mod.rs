@@ -12,6 +12,7 @@
 mod admission;
 mod append;
 mod bookmarks;
+mod checkpoint;
 mod compaction;
 mod discarded;
 mod group;
@@ -28,9 +29,11 @@ mod repair;
 mod replay;
 mod retention;
 mod seams;
+mod stalls;
 mod state;
 mod swap;
 mod sync;
+mod tail;
 mod timestamps;
 mod truncate;
 mod trusted;
@@ -39,7 +42,7 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use batch::ValidatedBatch;
@@ -48,13 +51,13 @@ use runtime::{Clock, Disk};
 use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
 pub use append::Queued;
+pub use checkpoint::Checkpoint;
 pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, Purged};
 pub use memory::LogMemory;
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
 pub use repair::Patches;
 pub use retention::Removal;
-pub use sync::Checkpoint;
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
 pub use verify::{Gaps, Verified};
@@ -70,7 +73,8 @@ use crate::options::LogOptions;
 use crate::producers::{ActiveProducer, VerificationGuard};
 use crate::segment::{Health, Home, Room, Segment};
 use leader_epochs::EpochsOnDemand;
-use state::{LogState, Mark, Published, Recent, Transactions};
+use state::{LogState, Mark, Published, Transactions};
+use tail::Tail;
 use writer::Writer;
 
 /// Where a batch comes from, which decides what is checked.
@@ -138,18 +142,36 @@ pub struct AppendInfo {
 
 /// The log of one partition.
 #[derive(Debug)]
+// The fields that each append uses come first, so that they share cache lines.
+#[repr(C)]
 pub struct Log {
     home: Arc<Home>,
-    topic_id: Uuid,
     clock: Clock,
     options: ArcSwap<LogOptions>,
-    state: Published,
-    transactions: Mutex<Transactions>,
-    epochs: RwLock<EpochsOnDemand>,
     writer: Mutex<Writer>,
+    /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
+    slow_until: AtomicU64,
+    /// A writer is waiting for the disk or for the writer's lock.
+    is_blocked: AtomicBool,
+    /// `flush.messages` or `flush.ms` is or was set.
+    has_flush_rule: AtomicBool,
+    /// How many more writes keep their bytes in the tail cache. Readers at the tail raise it.
+    writes_to_cache: AtomicU8,
+    /// The latest of `epochs`, or `i64::MIN`.
+    latest_epoch: AtomicI64,
+    /// Producers that are remembered, as of the last write.
+    producer_count: AtomicUsize,
+    /// The end offset that `vltava-run` has for this log.
+    recorded_end: AtomicI64,
+    /// The address of the list of segments that it has. Every change of the segments replaces the list.
+    recorded_segments: AtomicUsize,
+    state: Published,
+    refusals: admission::Refusals,
+    topic_id: Uuid,
+    epochs: RwLock<EpochsOnDemand>,
     /// Everything before this offset is synced.
     synced: AtomicI64,
-    /// Everything before this offset is synced and so is what recovery needs to begin here.
+    /// Everything before this offset is synced, and recovery must not truncate it.
     recovery_point: AtomicI64,
     /// The highest recovery point there ever was: the directory's file may still have it after a truncation.
     promised: AtomicI64,
@@ -158,23 +180,14 @@ pub struct Log {
     /// Segments that were begun before everything in front of them was synced.
     seams: Mutex<seams::Seams>,
     last_sync_ms: AtomicI64,
-    /// The end offset that `vltava-run` has for this log.
-    recorded_end: AtomicI64,
-    /// The address of the list of segments that it has. Every change of the segments replaces the list.
-    recorded_segments: AtomicUsize,
     /// Blocks are put aside for the active segment.
     has_reserve: AtomicBool,
     /// It may end in zeros.
     is_padded: AtomicBool,
-    /// A reader has come to the end since the last append.
-    is_followed: AtomicBool,
     bookmarks: bookmarks::Bookmarks,
     purged: compaction::PurgedFile,
-    /// On the clock's monotonic scale, in nanoseconds: writes may keep their thread waiting until then.
-    slow_until: AtomicU64,
-    refusals: admission::Refusals,
-    /// Producers that are remembered, as of the last write.
-    producer_count: AtomicUsize,
+    /// Counts checkpoints, and is held during one.
+    checkpoints: Mutex<u8>,
     /// Held by the one who syncs; the others wait for the result.
     sync_turn: Mutex<()>,
     /// Held by a run of compaction, and by a move to another log directory.
@@ -231,7 +244,7 @@ impl Log {
             end: Mark { offset: summary.log_end, place },
             high_watermark: Mark::somewhere(summary.log_start),
             last_stable: Mark::somewhere(summary.log_start),
-            recent: Recent::default(),
+            tail: Tail::default(),
         };
         state.last_stable = transactions.last_stable(&state);
         let now = clock.now_ms();
@@ -239,9 +252,10 @@ impl Log {
             home,
             topic_id: summary.topic_id,
             clock,
+            has_flush_rule: options.has_flush_rule().into(),
             options: ArcSwap::new(options),
-            state: Published::new(state),
-            transactions: Mutex::new(transactions),
+            state: Published::new(state, transactions),
+            latest_epoch: summary.latest_epoch.map_or(i64::MIN, i64::from).into(),
             epochs: RwLock::new(EpochsOnDemand::Latest(summary.latest_epoch)),
             writer: Mutex::new(Writer::default()),
             synced: AtomicI64::new(summary.recovery_point),
@@ -254,7 +268,9 @@ impl Log {
             recorded_segments: AtomicUsize::new(0),
             has_reserve: AtomicBool::new(false),
             is_padded: AtomicBool::new(false),
-            is_followed: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
+            writes_to_cache: AtomicU8::new(0),
+            checkpoints: Mutex::new(0),
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),
             slow_until: AtomicU64::new(0),
@@ -311,13 +327,14 @@ impl Log {
         self.options.load_full()
     }
 
-    /// Where recovery after a crash begins, as of the last checkpoint or truncation.
+    /// The offset below which recovery truncates nothing, as of the last checkpoint or truncation.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point.load(Ordering::Acquire)
     }
 
     /// Puts other options in force.
     pub fn update_options(&self, options: Arc<LogOptions>) {
+        self.has_flush_rule.fetch_or(options.has_flush_rule(), Ordering::AcqRel);
         self.options.store(options);
     }
 
@@ -345,8 +362,7 @@ impl Log {
 
     /// Bytes of all segments.
     pub fn size(&self) -> u64 {
-        let state = self.state.load();
-        (0..state.segments.len()).map(|index| state.size_of(index)).sum()
+        self.state.peek(|state| (0..state.segments.len()).map(|index| state.size_of(index)).sum())
     }
 
     /// Number of segments.
@@ -377,12 +393,7 @@ impl Log {
 
     /// Changes the published state. Short, and without touching the disk: readers wait for it.
     fn publish<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
-        let mut transactions = self.transactions.lock();
-        self.state.change(|state| {
-            let result = change(state, &mut transactions);
-            state.last_stable = transactions.last_stable(state);
-            result
-        })
+        self.state.change(change)
     }
 
     /// The producers, for DescribeProducers.
@@ -412,7 +423,7 @@ impl Log {
     ) -> Result<Option<VerificationGuard>, StorageError> {
         let now = self.clock.now_ms();
         // What is queued counts: it has its place, and nothing here needs the file.
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
         let open = self.opened_with_queue(&mut writer).inspect_err(refused)?;
         self.admit_producer(open, &self.options.load().memory, producer_id, sequence).inspect_err(refused)?;
@@ -431,7 +442,7 @@ impl Log {
     pub fn expire_producers_after(&self, idle_ms: i64) {
         let (now, options) = (self.clock.now_ms(), self.options.load());
         let expired_before = now.saturating_sub(idle_ms.min(options.producer_id_expiration_ms));
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         if let Some(open) = writer.opened() {
             open.producers.expire(now, expired_before);
             self.count_memory(open);

@@ -1,8 +1,9 @@
 //! Reads: whole batches of one segment, as a slice of its file.
 //!
 //! Those who follow the newest records ask for an offset where an append ended, and get everything up to another such offset:
-//! both places are remembered, and nothing is searched. Others find theirs through the offset index.
+//! the tail cache has both positions, and usually the bytes. Others find theirs through the offset index.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -12,8 +13,12 @@ use types::Offset;
 
 use super::Log;
 use super::state::{LogState, Mark};
+use super::tail::Tail;
 use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step, WholeBatches};
+
+/// After a read at the tail, this many writes are cached.
+const CACHED_WRITES: u8 = 16;
 
 /// How far a reader may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,36 +104,39 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<ReadResult, StorageError> {
-        let state = self.state.load();
-        if from < state.log_start || from > state.end.offset {
-            let (log_start, log_end) = (state.log_start, state.end.offset);
-            return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
-        }
-        let limit = match isolation {
-            Isolation::LogEnd => state.end,
-            Isolation::HighWatermark => state.high_watermark,
-            Isolation::LastStable => state.last_stable,
-        };
-        let mut result = ReadResult {
-            slice: None,
-            next_offset: from,
-            aborted: Vec::new(),
-            log_start_offset: state.log_start,
-            log_end_offset: state.end.offset,
-            high_watermark: state.high_watermark.offset,
-            last_stable_offset: state.last_stable.offset,
-        };
-        if from >= limit.offset {
-            // Whoever asks for what is not there yet is waiting for the next append.
-            if !self.is_followed.load(Ordering::Relaxed) {
-                self.is_followed.store(true, Ordering::Relaxed);
+        let (mut result, limit, rest) = self.state.peek(|state| {
+            if from < state.log_start || from > state.end.offset {
+                let (log_start, log_end) = (state.log_start, state.end.offset);
+                return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
             }
-            return Ok(result);
-        }
-        // The rest of a fetch's partitions when its bytes are used up: none of their files is opened.
-        if !min_one_batch && (max_bytes as usize) < batch::HEADER_LENGTH {
-            return Ok(result);
-        }
+            let limit = match isolation {
+                Isolation::LogEnd => state.end,
+                Isolation::HighWatermark => state.high_watermark,
+                Isolation::LastStable => state.last_stable,
+            };
+            let result = ReadResult {
+                slice: None,
+                next_offset: from,
+                aborted: Vec::new(),
+                log_start_offset: state.log_start,
+                log_end_offset: state.end.offset,
+                high_watermark: state.high_watermark.offset,
+                last_stable_offset: state.last_stable.offset,
+            };
+            // The rest of a fetch's partitions when its bytes are used up: none of their files is opened.
+            let is_full = !min_one_batch && (max_bytes as usize) < batch::HEADER_LENGTH;
+            let rest = if is_full {
+                ControlFlow::Break(None)
+            } else {
+                self.read_tail(state, from, limit, max_bytes, isolation)
+            };
+            Ok((result, limit, rest))
+        })?;
+        let state = match rest {
+            ControlFlow::Break(None) => return Ok(result),
+            ControlFlow::Break(slice) => return Ok(ReadResult { slice, next_offset: limit.offset, ..result }),
+            ControlFlow::Continue(state) => state,
+        };
         let Some(found) = state.find(from, limit)? else { return Ok(result) };
         let segment = &state.segments[found.index];
         let (length, next_offset) = state.fit(&found, limit, max_bytes, min_one_batch)?;
@@ -142,9 +150,7 @@ impl Log {
             let reason = format!("the batch after offset {from} goes back to offset {next_offset}");
             return Err(segment.damaged(found.start, reason));
         }
-        let is_active = found.index + 1 == state.segments.len();
-        let bytes = if is_active { state.recent.bytes_of(found.start, length) } else { None };
-        let slice = FileSlice { file: segment.file_to_send()?, position: found.start, length, bytes };
+        let slice = FileSlice { file: segment.file_to_send()?, position: found.start, length, bytes: None };
         if from < self.recovery_point() {
             // Nobody waits for the disk here. Who asks again has just brought the batch into memory.
             self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {
@@ -159,6 +165,48 @@ impl Log {
         }
         Ok(result)
     }
+
+    /// Returns everything up to `limit` if that needs no I/O, and otherwise a copy of the state for the search.
+    #[inline]
+    fn read_tail(
+        &self,
+        state: &LogState,
+        from: Offset,
+        limit: Mark,
+        max_bytes: u32,
+        isolation: Isolation,
+    ) -> ControlFlow<Option<FileSlice>, Box<LogState>> {
+        if from >= limit.offset {
+            self.note_tail_reader();
+            return ControlFlow::Break(None);
+        }
+        let Some(position) = state.tail.position_of(from) else {
+            return ControlFlow::Continue(Box::new(state.without_tail()));
+        };
+        self.note_tail_reader();
+        let slice = state.active().zip(limit.place).and_then(|(active, end)| {
+            let length = u32::try_from(end.position.checked_sub(position)?).ok()?;
+            if end.segment != active.base_offset || length == 0 || length > max_bytes {
+                return None;
+            }
+            let file = active.file_if_ready((isolation == Isolation::LastStable).then_some(from))?;
+            let bytes = state.tail.bytes_between(position, end.position);
+            // The search checks old bytes of the file for corruption.
+            (bytes.is_some() || from >= self.recovery_point()).then_some(FileSlice { file, position, length, bytes })
+        });
+        match slice {
+            Some(_) => ControlFlow::Break(slice),
+            None => {
+                ControlFlow::Continue(Box::new(LogState { tail: Tail::at(from, position), ..state.without_tail() }))
+            }
+        }
+    }
+
+    fn note_tail_reader(&self) {
+        if self.writes_to_cache.load(Ordering::Relaxed) <= CACHED_WRITES / 2 {
+            self.writes_to_cache.store(CACHED_WRITES, Ordering::Relaxed);
+        }
+    }
 }
 
 impl LogState {
@@ -169,7 +217,7 @@ impl LogState {
         };
         while index < self.segments.len() {
             let Some(end) = self.visible_end(index, limit)? else { return Ok(None) };
-            let recent = if index + 1 == self.segments.len() { self.recent.position_of(from) } else { None };
+            let recent = if index + 1 == self.segments.len() { self.tail.position_of(from) } else { None };
             let start = match recent {
                 Some(position) => Some(position),
                 None => find_batch(&self.segments[index], from, end)?.map(|(position, _)| position),

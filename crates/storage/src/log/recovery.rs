@@ -2,7 +2,7 @@
 //!
 //! After a clean stop the files are as they were left; only the end of the last segment is looked at. Otherwise:
 //!
-//! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last checkpoint
+//! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last full checkpoint
 //!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
 //! 2. Every batch from there on is read: format, length, CRC, and offsets that never fall. The first one that is not as
 //!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
@@ -26,8 +26,9 @@ use super::index_check::repair_indexes;
 use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
 use super::seams::{self, Seams};
-use super::state::{LogState, Mark, Recent};
+use super::state::{LogState, Mark};
 use super::swap;
+use super::tail::Tail;
 use super::trusted::{Trusted, trusted_part};
 use crate::epochs::Epochs;
 use crate::error::StorageError;
@@ -431,7 +432,10 @@ impl Recovery<'_> {
                     self.home.write(names::EPOCHS, &self.epochs.encode(), true)?;
                 }
                 self.tidy_snapshots()?;
-                if !self.segments.is_empty() && !producers.snapshots.contains(&self.end) {
+                // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not fsynced.
+                let is_covered =
+                    self.end <= self.hints.recovery_point && self.segments.last().is_some_and(|it| it.size() > 0);
+                if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {
                     self.write_snapshots(vec![(self.end, producers.to_snapshot())], &mut producers)?;
                 }
                 producers
@@ -461,7 +465,7 @@ impl Recovery<'_> {
             end: Mark::somewhere(self.end),
             high_watermark: Mark::somewhere(log_start),
             last_stable: Mark::somewhere(log_start),
-            recent: Recent::default(),
+            tail: Tail::default(),
         }
     }
 

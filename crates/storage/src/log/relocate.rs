@@ -29,7 +29,7 @@ use super::{EpochsOnDemand, Log, Removal};
 use crate::error::StorageError;
 use crate::format::partition_metadata;
 use crate::names;
-use crate::segment::{Home, MemoryIndex, Segment};
+use crate::segment::{Home, Segment};
 
 /// So often somebody who waits for a run of compaction to end looks whether it still should.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -266,7 +266,7 @@ impl Copy<'_> {
             return Err(Halt::Again);
         }
         future.make()?;
-        open.active.segment.with_index(MemoryIndex::add_largest);
+        open.active.index_largest_timestamp();
         open.producers.set_end(log.log_end_offset());
         let state = log.state.load();
         self.drop_deleted(&state)?;

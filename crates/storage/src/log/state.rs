@@ -4,48 +4,54 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use bytes::Bytes;
 use parking_lot::RwLock;
 use types::{Offset, canary};
 
+use super::tail::Tail;
 use crate::segment::Segment;
 
 /// The state that readers get now. Its lock is held while a few marks move, never across a write. An `ArcSwap` would visit a slot of every
 /// thread of the process at each append.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Published {
-    state: RwLock<Arc<LogState>>,
     /// Copies of the state's offsets, for reading without the lock.
     pub(super) end: AtomicI64,
     pub(super) high_watermark: AtomicI64,
     pub(super) last_stable: AtomicI64,
     pub(super) log_start: AtomicI64,
+    state: RwLock<(LogState, Transactions)>,
 }
 
 impl Published {
-    pub(crate) fn new(state: LogState) -> Published {
+    pub(crate) fn new(state: LogState, transactions: Transactions) -> Published {
         Published {
             end: state.end.offset.into(),
             high_watermark: state.high_watermark.offset.into(),
             last_stable: state.last_stable.offset.into(),
             log_start: state.log_start.into(),
-            state: RwLock::new(Arc::new(state)),
+            state: RwLock::new((state, transactions)),
         }
     }
 
     pub(crate) fn load(&self) -> Arc<LogState> {
-        self.state.read().clone()
+        Arc::new(self.peek(LogState::without_tail))
+    }
+
+    pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
+        self.state.read().1.first_open()
     }
 
     /// A look that is over at once.
     pub(crate) fn peek<T>(&self, look: impl FnOnce(&LogState) -> T) -> T {
-        look(&self.state.read())
+        look(&self.state.read().0)
     }
 
-    /// Changes it in its place, or a copy where a reader still holds it.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LogState) -> T) -> T {
-        let mut state = self.state.write();
-        let result = change(Arc::make_mut(&mut state));
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LogState, &mut Transactions) -> T) -> T {
+        let mut guard = self.state.write();
+        let (state, transactions) = &mut *guard;
+        let result = change(state, transactions);
+        state.last_stable = transactions.last_stable(state);
         // The highest first: a reader that sees one offset rise also sees those that must not be below it.
         self.end.store(state.end.offset, Ordering::Release);
         self.high_watermark.store(state.high_watermark.offset, Ordering::Release);
@@ -77,39 +83,8 @@ impl Mark {
     }
 }
 
-/// So many places where appends ended are remembered: those who read the newest records ask for exactly these.
-const RECENT: usize = 8;
-
-/// Where the last appends to the active segment ended.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Recent {
-    ends: [(Offset, u64); RECENT],
-    count: u8,
-    /// The bytes of the last one, where a reader waits for them and they are few.
-    last: Option<Bytes>,
-}
-
-impl Recent {
-    pub(crate) fn push(&mut self, offset: Offset, position: u64, bytes: Option<Bytes>) {
-        self.ends.copy_within(..RECENT - 1, 1);
-        self.ends[0] = (offset, position);
-        self.count = (self.count + 1).min(RECENT as u8);
-        self.last = bytes;
-    }
-
-    /// These bytes of the active segment, if they are just what was appended last and still at hand.
-    pub(crate) fn bytes_of(&self, start: u64, length: u32) -> Option<Bytes> {
-        let is_last = |bytes: &&Bytes| bytes.len() == length as usize && start + u64::from(length) == self.ends[0].1;
-        self.last.as_ref().filter(is_last).cloned()
-    }
-
-    pub(crate) fn position_of(&self, offset: Offset) -> Option<u64> {
-        self.ends[..usize::from(self.count)].iter().find(|end| end.0 == offset).map(|end| end.1)
-    }
-}
-
 /// The published state of a log.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct LogState {
     /// In order; the last one is written. Empty until the first append.
     pub segments: Arc<[Arc<Segment>]>,
@@ -117,10 +92,15 @@ pub(crate) struct LogState {
     pub end: Mark,
     pub high_watermark: Mark,
     pub last_stable: Mark,
-    pub recent: Recent,
+    pub tail: Tail,
 }
 
 impl LogState {
+    /// A copy for work that may wait for the disk.
+    pub(super) fn without_tail(&self) -> LogState {
+        LogState { segments: self.segments.clone(), tail: Tail::default(), ..*self }
+    }
+
     /// The index of the segment that this offset falls into.
     pub(crate) fn floor(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|segment| segment.base_offset <= offset).checked_sub(1)
@@ -144,8 +124,8 @@ impl LogState {
         if offset == self.end.offset {
             return self.end;
         }
-        let place = self.recent.position_of(offset).zip(self.active());
-        Mark { offset, place: place.map(|(position, active)| Place { segment: active.base_offset, position }) }
+        let place = self.tail.position_of(offset).zip(self.end.place);
+        Mark { offset, place: place.map(|(position, end)| Place { position, ..end }) }
     }
 }
 

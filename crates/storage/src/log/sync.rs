@@ -1,4 +1,4 @@
-//! What is durable: syncs on the way to an acknowledgement, checkpoints once a minute, and the clean end.
+//! What is durable: syncs on the way to an acknowledgement, and the clean end.
 //!
 //! The writer goes on while the disk works. Those who wait for a sync at the same time share one.
 
@@ -7,23 +7,13 @@ use std::sync::atomic::Ordering;
 
 use types::{LeaderEpoch, Offset, TimestampMs, canary};
 
+use super::replay::load_producers;
 use super::writer::OpenLog;
 use super::{EpochsOnDemand, Log};
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
 use crate::names;
-use crate::segment::{MemoryIndex, Segment};
-
-/// What the directory's checkpoint files say about a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Checkpoint {
-    /// Recovery after a crash begins here.
-    pub recovery_point: Offset,
-    /// Records before this offset are deleted.
-    pub log_start: Offset,
-    /// All in-sync replicas have the log up to here.
-    pub high_watermark: Offset,
-}
+use crate::segment::Segment;
 
 impl Log {
     /// Syncs everything that is in the log now; returns the offset up to which it is durable.
@@ -70,7 +60,7 @@ impl Log {
 
     /// Where a segment begins at this offset, syncs the one before it. Its batches are synced, but that it ends with them may not be: padding
     /// or a failed write was cut off later. If that came back, recovery would take it for the end of the log.
-    fn seal_before(&self, offset: Offset) -> Result<(), StorageError> {
+    pub(super) fn seal_before(&self, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         match state.segments.binary_search_by_key(&offset, |segment| segment.base_offset) {
             Ok(next @ 1..) if !canary::planted("padding-outlives-roll") => self.seal(&state.segments[next - 1]),
@@ -88,86 +78,14 @@ impl Log {
     /// Do `flush.messages` or `flush.ms` ask for a sync?
     #[inline]
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
-        let options = self.options.load();
-        if options.flush_messages.min(options.flush_ms) == i64::MAX {
+        if !self.has_flush_rule.load(Ordering::Acquire) {
             return false;
         }
+        let options = self.options.load();
         let waiting = self.log_end_offset() - self.synced_offset();
         waiting > 0
             && (waiting >= options.flush_messages
                 || now_ms.saturating_sub(self.last_sync_ms.load(Ordering::Acquire)) >= options.flush_ms)
-    }
-
-    /// Makes a point from which recovery can begin: syncs the log, and writes what lies beside it (index entries, leader epochs,
-    /// producers). A log where nothing has changed costs nothing.
-    pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
-        let state = self.state.load();
-        let answer = |recovery_point| Checkpoint {
-            recovery_point,
-            log_start: state.log_start,
-            high_watermark: state.high_watermark.offset,
-        };
-        let recovery_point = self.recovery_point.load(Ordering::Acquire);
-        if recovery_point >= state.end.offset || state.segments.is_empty() {
-            self.give_back_reserve()?;
-            return Ok(answer(recovery_point));
-        }
-        let truncations = self.truncations.load(Ordering::Acquire);
-        let (end, snapshot) = self.with_writer(|open| {
-            // With the highest timestamp, so that recovery finds the files complete.
-            open.active.segment.with_index(MemoryIndex::add_largest);
-            open.active.segment.write_index()?;
-            Ok((open.producers.end(), open.producers.to_snapshot()))
-        })?;
-        self.sync_up_to(end)?;
-        // The active segment's, too: where the log rolls right here, nobody comes back to them.
-        let state = self.state.load();
-        for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
-            segment.sync_beside()?;
-            if segment.base_offset > recovery_point {
-                self.home.sync_file(&segment.name(names::SNAPSHOT))?;
-            }
-        }
-        self.write_epochs(true)?;
-        // A truncation in between makes the point void.
-        let is_valid = || self.truncations.load(Ordering::Acquire) == truncations;
-        if self.place_snapshot(end, &snapshot, &is_valid)? {
-            self.with_writer(|open| {
-                if is_valid() {
-                    // Appends wait for these two, which have work only where the log has just rolled or been compacted.
-                    self.seal_before(end)?;
-                    self.home.sync_names()?;
-                    self.remove_stray_snapshots(open)?;
-                    self.promise(end);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(answer(self.recovery_point()))
-    }
-
-    /// Writes a snapshot of the producers durably; false where it has no place any more. Those who append wait for its new name only,
-    /// and not for the disk.
-    fn place_snapshot(&self, end: Offset, snapshot: &[u8], is_valid: &dyn Fn() -> bool) -> Result<bool, StorageError> {
-        let name = names::file_name(end, names::SNAPSHOT);
-        // A start that finds it under this name removes it.
-        let unplaced = format!("{name}.new{}", names::TEMPORARY);
-        self.home.write(&unplaced, snapshot, false)?;
-        self.home.sync_file(&unplaced)?;
-        let is_placed = self.with_writer(|open| {
-            // The log may have moved to another directory meanwhile, without the file.
-            let is_placed = is_valid() && self.home.rename(&unplaced, &name)?;
-            if is_placed {
-                open.producers.snapshots.insert(end);
-            }
-            Ok(is_placed)
-        })?;
-        if is_placed {
-            self.home.sync_names()?;
-        } else {
-            self.home.remove(&unplaced)?;
-        }
-        Ok(is_placed)
     }
 
     /// From now on recovery may begin here.
@@ -181,25 +99,6 @@ impl Log {
         self.promised.load(Ordering::Acquire) > self.recovery_point()
     }
 
-    /// Of the snapshots that are at no segment's beginning, only the newest is of use.
-    pub(super) fn remove_stray_snapshots(&self, open: &mut OpenLog) -> Result<(), StorageError> {
-        let state = self.state.load();
-        let newest = open.producers.snapshots.last().copied();
-        let stray: Vec<Offset> = open
-            .producers
-            .snapshots
-            .iter()
-            .copied()
-            .filter(|&offset| Some(offset) != newest)
-            .filter(|&offset| state.segments.binary_search_by_key(&offset, |segment| segment.base_offset).is_err())
-            .collect();
-        for offset in stray {
-            self.home.remove(&names::file_name(offset, names::SNAPSHOT))?;
-            open.producers.snapshots.remove(&offset);
-        }
-        Ok(())
-    }
-
     /// Closes the log cleanly: everything is on disk and synced. A log that was not used since it was opened costs nothing.
     pub(crate) fn close(&self) -> Result<Summary, StorageError> {
         let mut writer = self.writer.lock();
@@ -211,10 +110,26 @@ impl Log {
             let first = state.floor(self.recovery_point()).unwrap_or(0);
             state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
             self.promise(self.log_end_offset());
+        } else if !writer.is_deleted() {
+            self.write_missing_snapshot()?;
         }
         self.close_seams()?;
         writer.close();
         Ok(self.summary())
+    }
+
+    /// A recovered log that ends at a light checkpoint has no snapshot there. Kafka relies on one after a clean stop.
+    fn write_missing_snapshot(&self) -> Result<(), StorageError> {
+        let state = self.state.load();
+        let name = names::file_name(state.end.offset, names::SNAPSHOT);
+        let is_missing = |active: &&Arc<Segment>| active.size() > 0 && !self.home.disk.exists(&self.home.file(&name));
+        let Some(active) = state.active().filter(is_missing) else { return Ok(()) };
+        match load_producers(&self.home, &state, self.options.load().max_producers) {
+            // Reads report the corruption. It is no reason to recover the directory's other logs.
+            Err(StorageError::Damaged { .. }) => active.sync_beside()?,
+            producers => self.write_covered_snapshot(active, &name, &producers?.to_snapshot())?,
+        }
+        self.home.sync_names()
     }
 
     /// Closes the file of a log that was not written since its last checkpoint, until its next use; false where it is in use, or not open.
@@ -231,6 +146,7 @@ impl Log {
         if finished.is_ok() || open.active.segment.load_index().is_err() {
             self.count_memory(open);
             writer.rest();
+            self.release_tail();
             self.release_files();
         }
         finished.map(|()| true)
@@ -251,11 +167,15 @@ impl Log {
             self.seal(&segment)?;
         }
         self.sync_up_to(self.log_end_offset())?;
+        open.active.index_entries = None;
         segment.close_index()?;
         let state = self.state.load();
         let first = state.floor(self.recovery_point()).unwrap_or(0);
         state.segments[first..].iter().try_for_each(|segment| segment.sync_beside())?;
-        self.remove_stray_snapshots(open)?;
+        for offset in self.stray_snapshots(open) {
+            self.remove_snapshots(&[offset])?;
+            open.producers.snapshots.remove(&offset);
+        }
         self.write_epochs(true)?;
         self.home.sync_names()?;
         self.promise(self.log_end_offset());
@@ -276,7 +196,7 @@ impl Log {
             log_start: state.log_start,
             log_end: state.end.offset,
             recovery_point: self.recovery_point.load(Ordering::Acquire),
-            first_open_transaction: self.transactions.lock().first_open(),
+            first_open_transaction: self.state.first_open_transaction(),
             latest_epoch: self.latest_epoch_with_records(state.end.offset),
             segments: (0..state.segments.len())
                 .map(|index| (state.segments[index].base_offset, state.size_of(index)))

@@ -3,6 +3,7 @@
 mod appends;
 mod beside;
 mod changes;
+mod checkpoints;
 mod concurrent;
 mod epochs;
 pub(super) mod moves;
@@ -11,6 +12,8 @@ mod padding;
 mod reads;
 mod recovery;
 mod repairs;
+mod slow_disk;
+mod tail;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

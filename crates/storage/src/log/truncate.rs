@@ -9,7 +9,8 @@ use types::Offset;
 use super::Log;
 use super::read::find_batch;
 use super::replay::load_producers;
-use super::state::{Mark, Place, Recent};
+use super::state::{Mark, Place};
+use super::tail::Tail;
 use super::writer::OpenLog;
 use crate::error::StorageError;
 use crate::names;
@@ -120,8 +121,7 @@ impl Log {
             state.segments = state.segments[..=index].to_vec().into();
             state.end = Mark { offset: log_end, place: Some(Place { segment: segment.base_offset, position }) };
             state.log_start = state.log_start.min(log_end);
-            state.recent = Recent::default();
-            state.recent.push(log_end, position, None);
+            state.tail = Tail::at(log_end, position);
             state.high_watermark = if state.high_watermark.offset >= log_end {
                 state.end
             } else {

@@ -10,12 +10,13 @@ use super::group::Group;
 use super::headroom::Headroom;
 use super::memory::Counted;
 use super::replay::load_producers;
-use super::state::{LogState, Place, Recent};
+use super::state::{LogState, Place};
+use super::tail::Tail;
 use super::{Log, LogOptions, Origin};
 use crate::error::StorageError;
 use crate::names;
 use crate::producers::Producers;
-use crate::segment::{Headers, Segment, Step};
+use crate::segment::{Headers, MemoryIndex, Segment, Step};
 
 /// While the node has too many segments, none is closed before it has so many bytes, whatever its topic says: the disk bounds them then.
 const SMALLEST_WHEN_MANY: u64 = 512 * 1024 * 1024;
@@ -59,6 +60,8 @@ pub(crate) struct Active {
     pub created_ms: TimestampMs,
     /// Highest timestamp of the first batch: the segment's age counts from there.
     pub first_timestamp: Option<TimestampMs>,
+    /// The number of entries in the offset index and in the time index, if known without the segment's lock.
+    pub index_entries: Option<(usize, usize)>,
 }
 
 impl Writer {
@@ -107,7 +110,7 @@ impl Log {
         &self,
         work: impl FnOnce(&mut OpenLog) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         work(self.opened(&mut writer)?)
     }
 
@@ -145,7 +148,7 @@ impl Log {
                 Origin::Client => Descriptors::Few,
                 _ => Descriptors::Scarce,
             })?;
-            let open = self.open_now(&mut writer.resting)?;
+            let open = self.blocking(|| self.open_now(&mut writer.resting))?;
             self.count_memory(writer.open.insert(Box::new(open)));
         }
         match writer.open.as_deref_mut() {
@@ -204,6 +207,7 @@ impl Log {
             headroom: Headroom::default(),
             created_ms: self.clock.now_ms(),
             first_timestamp,
+            index_entries: None,
         })
     }
 
@@ -220,8 +224,7 @@ impl Log {
             place(&mut segments, segment.clone());
             state.segments = segments.into();
             state.end.place = Some(Place { segment: base_offset, position: 0 });
-            state.recent = Recent::default();
-            state.recent.push(state.end.offset, 0, None);
+            state.tail = Tail::at(state.end.offset, 0);
         });
         Ok(Active {
             segment,
@@ -230,21 +233,28 @@ impl Log {
             headroom: Headroom::default(),
             created_ms: self.clock.now_ms(),
             first_timestamp: None,
+            index_entries: None,
         })
     }
 
     /// Must a new segment begin before a batch like this, which would lie at this position?
     #[inline]
     pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &batch::Header, position: u64) -> bool {
-        let is_put_off = options.memory.has_too_many_segments()
-            && position < SMALLEST_WHEN_MANY
-            && self.segment_count() >= FEW_SEGMENTS
-            && !open.active.is_beyond_reach(batch);
-        !is_put_off && open.active.is_full(options, batch, &self.clock, self.home.partition.partition, position)
+        let is_put_off = || {
+            options.memory.has_too_many_segments()
+                && position < SMALLEST_WHEN_MANY
+                && self.segment_count() >= FEW_SEGMENTS
+                && !open.active.is_beyond_reach(batch)
+        };
+        open.active.is_full(options, batch, &self.clock, self.home.partition.partition, position) && !is_put_off()
     }
 
     /// Closes the active segment and begins the next one, at this offset.
     pub(super) fn roll_at(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
+        self.blocking(|| self.roll_now(open, base_offset))
+    }
+
+    fn roll_now(&self, open: &mut OpenLog, base_offset: Offset) -> Result<(), StorageError> {
         self.check_descriptors(Descriptors::Exhausted)?;
         let old = open.active.segment.clone();
         open.active.give_back()?;
@@ -288,7 +298,15 @@ impl Log {
         if open.producers.snapshots.contains(&end) {
             return Ok(());
         }
-        self.home.write(&names::file_name(end, names::SNAPSHOT), &open.producers.to_snapshot(), false)?;
+        let (name, snapshot) = (names::file_name(end, names::SNAPSHOT), open.producers.to_snapshot());
+        let written = if end <= self.promised.load(Ordering::Acquire) {
+            open.active.index_largest_timestamp();
+            self.write_covered_snapshot(&open.active.segment, &name, &snapshot)
+        } else {
+            self.home.write(&name, &snapshot, false)
+        };
+        // A truncation removes only the snapshots that are listed.
+        written.inspect_err(|_| drop(self.home.remove(&name)))?;
         open.producers.snapshots.insert(end);
         Ok(())
     }
@@ -323,6 +341,12 @@ fn jitter(options: &LogOptions, base_offset: Offset, partition: i32) -> i64 {
 }
 
 impl Active {
+    /// Completes the time index, as recovery expects it at a snapshot.
+    pub(super) fn index_largest_timestamp(&mut self) {
+        self.segment.with_index(MemoryIndex::add_largest);
+        self.index_entries = None;
+    }
+
     /// The segment ends here now: it was cut, and with it what was put aside.
     pub(super) fn cut(&mut self, segment: Arc<Segment>, file: File, size: u64, created_ms: TimestampMs) {
         *self = Active {
@@ -332,6 +356,7 @@ impl Active {
             headroom: Headroom::default(),
             created_ms,
             first_timestamp: self.first_timestamp,
+            index_entries: None,
         };
     }
 
@@ -355,13 +380,9 @@ impl Active {
         beyond_reach
             || size + batch.size() as u64 > u64::from(options.segment_bytes)
             || age > options.segment_ms.saturating_sub(jitter)
-            || self
-                .segment
-                .with_index(|index| {
-                    index.offsets.len() >= options.max_offset_entries()
-                        || index.times.len() + 1 >= options.max_time_entries()
-                })
-                .unwrap_or(false)
+            || self.index_entries.or_else(|| self.segment.with_index(|index| index.entry_counts())).is_some_and(
+                |(offsets, times)| offsets >= options.max_offset_entries() || times + 1 >= options.max_time_entries(),
+            )
     }
 }
 

@@ -244,8 +244,8 @@ impl Producers {
         origin: Origin,
     ) -> Result<(Applied, Undo), StorageError> {
         let producer_id = batch.producer_id();
-        let before = self.entries.get(&producer_id).cloned();
-        let mut entry = before.clone().unwrap_or_default();
+        let slot = self.entries.get_mut(&producer_id);
+        let mut entry = slot.as_deref().cloned().unwrap_or_default();
         let applied = match marker {
             Some((marker, timestamp)) => {
                 sequence::check_marker(&entry, batch, &marker, origin)?;
@@ -257,10 +257,15 @@ impl Producers {
                 entry.append(producer_id, batch, origin)?
             }
         };
-        if before.is_none() && self.entries.len() >= self.limit {
-            self.forget_idle();
-        }
-        self.entries.insert(producer_id, entry);
+        let before = match slot {
+            Some(slot) => Some(std::mem::replace(slot, entry)),
+            None => {
+                if self.entries.len() >= self.limit {
+                    self.forget_idle();
+                }
+                self.entries.insert(producer_id, entry)
+            }
+        };
         if batch.is_transactional() {
             self.verifications.remove(&producer_id);
         }

@@ -69,7 +69,9 @@ impl Segment {
         let mut entry = Vec::with_capacity(txn_index::ENTRY_LENGTH);
         transaction.encode(&mut entry);
         let position = (known * txn_index::ENTRY_LENGTH) as u64;
-        let written = self.home.open(&name, Open::Create).and_then(|file| {
+        // `Create` costs an fsync of the directory.
+        let how = if known == 0 { Open::Create } else { Open::ReadWrite };
+        let written = self.home.open(&name, how).and_then(|file| {
             let write = || file.write_all_at(&[IoSlice::new(&entry)], position);
             self.home.insist(write).map_err(|error| self.home.failed("write", &self.home.file(&name), error))
         });

@@ -19,6 +19,11 @@ use runtime::Disk;
 use super::run_journal::RunJournal;
 use crate::error::StorageError;
 
+/// What a slow write adds to a directory's slowness; a fast one subtracts 1. One slow write does not make the
+/// directory slow, because its thread may only have been preempted.
+const SLOW_WRITE_WEIGHT: u8 = 8;
+const MAX_SLOWNESS: u8 = 64;
+
 /// How much room a log directory has, in steps that the configuration sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -52,6 +57,7 @@ pub(crate) struct Health {
     pub(crate) run: RunJournal,
     has_padding: AtomicBool,
     failed: AtomicBool,
+    slowness: AtomicU8,
     /// A [`Room`].
     room: AtomicU8,
     reason: Mutex<Option<Arc<str>>>,
@@ -73,6 +79,20 @@ impl fmt::Debug for SyncWatch {
 }
 
 impl Health {
+    /// Were several of the last writes slow?
+    pub(crate) fn is_slow(&self) -> bool {
+        self.slowness.load(Ordering::Relaxed) > SLOW_WRITE_WEIGHT
+    }
+
+    /// Counts a write. On a fast disk this stores nothing, and a lost update does no harm.
+    pub(crate) fn note_write(&self, is_slow: bool) {
+        let old = self.slowness.load(Ordering::Relaxed);
+        let new = if is_slow { (old + SLOW_WRITE_WEIGHT).min(MAX_SLOWNESS) } else { old.saturating_sub(1) };
+        if new != old {
+            self.slowness.store(new, Ordering::Relaxed);
+        }
+    }
+
     /// One of its logs has padding.
     pub(crate) fn note_padding(&self) {
         self.has_padding.store(true, Ordering::Release);

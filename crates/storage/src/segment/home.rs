@@ -17,9 +17,13 @@ use crate::names;
 /// The directory of one partition. Whoever opens, replaces or removes a file by its name does so within one look at where the directory
 /// is, so that a move to another log directory comes before it or after it.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Home {
-    pub(crate) disk: Disk,
+    /// The health in `place` until the log moves. Appends read it without a lock.
+    first_health: Arc<Health>,
+    has_moved: AtomicBool,
     pub(crate) partition: TopicPartition,
+    pub(crate) disk: Disk,
     /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
     pub(crate) first_recorded: AtomicI64,
     place: RwLock<Place>,
@@ -43,6 +47,8 @@ struct Place {
 impl Home {
     pub(crate) fn new(disk: Disk, partition: TopicPartition, path: PathBuf, health: Arc<Health>) -> Home {
         Home {
+            first_health: health.clone(),
+            has_moved: AtomicBool::new(false),
             disk,
             partition,
             first_recorded: AtomicI64::new(i64::MAX),
@@ -68,20 +74,20 @@ impl Home {
         self.place.read().health.clone()
     }
 
+    #[inline]
+    pub(crate) fn with_health<T>(&self, read: impl FnOnce(&Health) -> T) -> T {
+        if self.has_moved.load(Ordering::Acquire) { read(&self.place.read().health) } else { read(&self.first_health) }
+    }
+
     /// An error where the log directory is offline.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.place.read().health.check()
+        self.with_health(Health::check)
     }
 
     /// The same, and an error where there is so little room that it is refused.
     pub(crate) fn check_room(&self, refused_at: Room) -> Result<(), StorageError> {
-        let place = self.place.read();
-        place.health.check()?;
-        if place.health.room() < refused_at {
-            Ok(())
-        } else {
-            Err(StorageError::NearlyFull { path: place.path.clone() })
-        }
+        let room = self.with_health(|health| health.check().map(|()| health.room()))?;
+        if room < refused_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }
     }
 
     /// An error where the process's descriptors are used up so far.
@@ -147,12 +153,12 @@ impl Home {
 
     /// Opens a file that need not exist.
     pub(crate) fn open_if_there(&self, name: &str, how: Open) -> Result<Option<File>, StorageError> {
-        self.with_file("open", name, |disk, path| if_there(disk.open(path, how)))
+        Disk::block_in_place(|| self.with_file("open", name, |disk, path| if_there(disk.open(path, how))))
     }
 
     /// Reads a file that need not exist.
     pub(crate) fn read_if_there(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        self.with_file("read", name, |disk, path| if_there(disk.read(path)))
+        Disk::block_in_place(|| self.with_file("read", name, |disk, path| if_there(disk.read(path))))
     }
 
     /// Replaces a file in one step.
@@ -160,7 +166,8 @@ impl Home {
         if durably {
             return self.with_file("write", name, |disk, path| disk.write_durably(path, content));
         }
-        let written = self.with_file("write", name, |disk, path| disk.write_replacing(path, content));
+        let written =
+            Disk::block_in_place(|| self.with_file("write", name, |disk, path| disk.write_replacing(path, content)));
         self.names_changed.store(true, Ordering::Release);
         written
     }
@@ -265,6 +272,7 @@ impl Home {
         };
         health.add_log();
         let mut place = self.place.write();
+        self.has_moved.store(true, Ordering::Release);
         let former = std::mem::replace(&mut *place, Place { path, health });
         former.health.remove_log();
         self.names_changed.store(false, Ordering::Release);

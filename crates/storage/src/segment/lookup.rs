@@ -21,11 +21,11 @@ pub(crate) fn last_in_file<E: IndexEntry>(file: &File, is_before: impl Fn(&E) ->
     while high - low > PAGE_ENTRIES {
         let middle = low + (high - low) / 2;
         let mut bytes = vec![0; E::LENGTH];
-        file.read_exact_at(&mut bytes, (middle * E::LENGTH) as u64)?;
+        read_exact_at(file, &mut bytes, (middle * E::LENGTH) as u64)?;
         if is_before(&E::decode(&bytes)) { low = middle } else { high = middle }
     }
     let mut bytes = vec![0; (high - low) * E::LENGTH];
-    file.read_exact_at(&mut bytes, (low * E::LENGTH) as u64)?;
+    read_exact_at(file, &mut bytes, (low * E::LENGTH) as u64)?;
     let entries: Vec<E> = bytes.chunks_exact(E::LENGTH).map(E::decode).collect();
     Ok(last_in_memory(&entries, is_before))
 }
@@ -34,8 +34,13 @@ pub(crate) fn last_in_file<E: IndexEntry>(file: &File, is_before: impl Fn(&E) ->
 pub(crate) fn last_of_file<E: IndexEntry>(file: &File) -> io::Result<Option<E>> {
     let Some(last) = (file.len()? as usize / E::LENGTH).checked_sub(1) else { return Ok(None) };
     let mut bytes = vec![0; E::LENGTH];
-    file.read_exact_at(&mut bytes, (last * E::LENGTH) as u64)?;
+    read_exact_at(file, &mut bytes, (last * E::LENGTH) as u64)?;
     Ok(Some(E::decode(&bytes)))
+}
+
+fn read_exact_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    let is_complete = file.read_cooperatively_at(buffer, position)? == buffer.len();
+    if is_complete { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
 #[cfg(test)]

@@ -17,6 +17,9 @@ pub(crate) struct MemoryIndex {
     /// Entries that are in the files already.
     pub(super) offsets_written: usize,
     pub(super) times_written: usize,
+    /// Earlier entries that are only in the files.
+    pub(super) offsets_evicted: usize,
+    pub(super) times_evicted: usize,
     /// The files hold nothing else.
     pub(crate) intact: bool,
 }
@@ -35,6 +38,11 @@ impl MemoryIndex {
             self.unindexed = 0;
         }
         self.unindexed += batch.size() as u64;
+    }
+
+    /// The number of entries in the offset index and in the time index.
+    pub(crate) fn entry_counts(&self) -> (usize, usize) {
+        (self.offsets_evicted + self.offsets.len(), self.times_evicted + self.times.len())
     }
 
     /// The memory that its entries take.

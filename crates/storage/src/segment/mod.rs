@@ -7,6 +7,7 @@ mod aborted;
 mod cleaned;
 mod health;
 mod home;
+mod index_files;
 mod lookup;
 mod memory_index;
 mod run_journal;
@@ -15,7 +16,8 @@ mod scan;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use batch::Header;
+use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, File, Open};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
 
@@ -42,6 +44,8 @@ pub(crate) struct Segment {
     /// Bytes of whole batches.
     size: AtomicU64,
     parts: RwLock<Parts>,
+    /// Held while index entries are written or evicted.
+    index_files: Mutex<()>,
 }
 
 /// What is open or in memory.
@@ -62,6 +66,10 @@ struct Parts {
 }
 
 impl Parts {
+    fn memory(&self) -> usize {
+        self.index.as_ref().map_or(0, |index| index.bytes()) + self.aborted.as_deref().map_or(0, size_of_val)
+    }
+
     /// What a file is called now. Whoever opens it by that name holds the lock, so that it has it still.
     fn name(&self, base_offset: Offset, kind: &str) -> String {
         let name = names::file_name(base_offset, kind);
@@ -73,7 +81,13 @@ impl Segment {
     pub(crate) fn new(home: Arc<Home>, base_offset: Offset, size: u64) -> Segment {
         // An earlier process may have written what it did not live to sync.
         let parts = Parts { indexes_unsynced: true, aborted_unsynced: true, ..Parts::default() };
-        Segment { base_offset, home, size: AtomicU64::new(size), parts: RwLock::new(parts) }
+        Segment {
+            base_offset,
+            home,
+            size: AtomicU64::new(size),
+            parts: RwLock::new(parts),
+            index_files: Mutex::new(()),
+        }
     }
 
     /// Makes the file of a new segment. One that is left from an interrupted attempt has nothing in it that was acknowledged.
@@ -138,6 +152,17 @@ impl Segment {
         self.file()
     }
 
+    /// The file, if it is open and no thread holds the lock. With `committed_from`, it must also be known that no
+    /// aborted transaction ends at or after that offset.
+    #[inline]
+    pub(crate) fn file_if_ready(&self, committed_from: Option<Offset>) -> Option<File> {
+        let parts = self.parts.try_read()?;
+        match committed_from {
+            Some(from) if parts.aborted.as_ref()?.last().is_some_and(|it| it.last_offset >= from) => None,
+            _ => parts.file.clone(),
+        }
+    }
+
     /// Lets the file go; it is opened again when it is needed. The segment that is written keeps its own.
     pub(crate) fn release(&self) {
         let mut parts = self.parts.write();
@@ -188,8 +213,16 @@ impl Segment {
         let unindexed = size - offsets.last().map_or(0, |entry| u64::from(entry.position));
         let (offsets_written, times_written) = (offsets.len(), times.len());
         let largest = times.last().copied();
-        parts.index =
-            Some(Box::new(MemoryIndex { offsets, times, largest, unindexed, offsets_written, times_written, intact }));
+        parts.index = Some(Box::new(MemoryIndex {
+            offsets,
+            times,
+            largest,
+            unindexed,
+            offsets_written,
+            times_written,
+            intact,
+            ..MemoryIndex::default()
+        }));
         Ok(())
     }
 
@@ -219,49 +252,30 @@ impl Segment {
         self.parts.write().index.as_deref_mut().map(work)
     }
 
-    /// Adds the entries to the files that are not in them yet.
-    pub(crate) fn write_index(&self) -> Result<(), StorageError> {
-        let mut parts = self.parts.write();
-        let parts = &mut *parts;
-        let Some(index) = parts.index.as_deref_mut() else { return Ok(()) };
-        parts.indexes_unsynced = true;
-        self.append_entries(names::OFFSET_INDEX, &index.offsets, &mut index.offsets_written)?;
-        self.append_entries(names::TIME_INDEX, &index.times, &mut index.times_written)
-    }
-
-    fn append_entries<E: IndexEntry>(
+    /// Indexes batches by their positions. Returns the entry counts and [`Segment::index_memory`].
+    pub(crate) fn index_batches<'a>(
         &self,
-        kind: &str,
-        entries: &[E],
-        written: &mut usize,
-    ) -> Result<(), StorageError> {
-        let name = self.name(kind);
-        let file = self.home.open(&name, Open::Create)?;
-        let bytes = index::encode(&entries[*written..]);
-        let position = (*written * E::LENGTH) as u64;
-        self.home
-            .insist(|| {
-                // Only where it is needed: ext4 writes a file out at once that was cut to zero.
-                if file.len()? != position {
-                    file.set_len(position)?;
-                }
-                file.write_all_at(&[std::io::IoSlice::new(&bytes)], position)
-            })
-            .map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
-        *written = entries.len();
-        Ok(())
+        batches: impl Iterator<Item = (u64, &'a Header)>,
+        interval: u32,
+    ) -> (Option<(usize, usize)>, usize) {
+        let mut parts = self.parts.write();
+        let counts = parts.index.as_deref_mut().map(|index| {
+            batches.for_each(|(position, header)| index.add(self.base_offset, position, header, interval));
+            index.entry_counts()
+        });
+        (counts, parts.memory())
     }
 
     /// The memory that its indexes take, that of aborted transactions included.
     pub(crate) fn index_memory(&self) -> usize {
-        let parts = self.parts.read();
-        parts.index.as_ref().map_or(0, |index| index.bytes()) + parts.aborted.as_deref().map_or(0, size_of_val)
+        self.parts.read().memory()
     }
 
     /// Finishes the indexes: their files are complete, and nothing of them stays in memory.
     pub(crate) fn close_index(&self) -> Result<(), StorageError> {
         self.with_index(MemoryIndex::add_largest);
         self.write_index()?;
+        let _writing = self.index_files.lock();
         let mut parts = self.parts.write();
         if let Some(index) = parts.index.take() {
             parts.largest = index.largest;
@@ -273,48 +287,54 @@ impl Segment {
     pub(crate) fn position_before(&self, offset: Offset) -> Result<u64, StorageError> {
         let relative = offset - self.base_offset;
         let is_before = |entry: &OffsetEntry| i64::from(entry.relative_offset) <= relative;
-        let entry = self.search(names::OFFSET_INDEX, |index| &index.offsets, is_before)?;
+        let entry = self.search(names::OFFSET_INDEX, |index| (&index.offsets, index.offsets_evicted), is_before)?;
         Ok(entry.map_or(0, |entry| u64::from(entry.position)))
     }
 
     /// The position of an indexed batch that is at or before this position.
     pub(crate) fn indexed_position(&self, position: u64) -> Result<u64, StorageError> {
         let is_before = |entry: &OffsetEntry| u64::from(entry.position) <= position;
-        let entry = self.search(names::OFFSET_INDEX, |index| &index.offsets, is_before)?;
+        let entry = self.search(names::OFFSET_INDEX, |index| (&index.offsets, index.offsets_evicted), is_before)?;
         Ok(entry.map_or(0, |entry| u64::from(entry.position)))
     }
 
     /// An offset before which every record is older than this.
     pub(crate) fn offset_before(&self, timestamp: TimestampMs) -> Result<Offset, StorageError> {
         let is_before = |entry: &TimeEntry| entry.timestamp <= timestamp;
-        let entry = self.search(names::TIME_INDEX, |index| &index.times, is_before)?;
+        let entry = self.search(names::TIME_INDEX, |index| (&index.times, index.times_evicted), is_before)?;
         Ok(entry.map_or(self.base_offset, |entry| self.base_offset + i64::from(entry.relative_offset)))
     }
 
     fn search<E: IndexEntry>(
         &self,
         kind: &str,
-        entries: impl Fn(&MemoryIndex) -> &Vec<E>,
+        entries: impl Fn(&MemoryIndex) -> (&Vec<E>, usize),
         is_before: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, StorageError> {
         let parts = self.parts.read();
         if let Some(index) = &parts.index {
-            return Ok(lookup::last_in_memory(entries(index), is_before));
+            let (entries, evicted) = entries(index);
+            let found = lookup::last_in_memory(entries, &is_before);
+            if found.is_some() || evicted == 0 {
+                return Ok(found);
+            }
         }
         let name = parts.name(self.base_offset, kind);
         let Some(file) = self.home.open_if_there(&name, Open::Read)? else { return Ok(None) };
         drop(parts);
-        lookup::last_in_file(&file, is_before).map_err(|error| self.home.failed("read", &self.home.file(&name), error))
+        match lookup::last_in_file(&file, is_before) {
+            // A truncation has shortened the file. The start of the segment is always a valid result.
+            Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(None),
+            found => found.map_err(|error| self.home.failed("read", &self.home.file(&name), error)),
+        }
     }
 
     /// Bytes of the files of both indexes.
     pub(crate) fn index_bytes(&self) -> Result<(u64, u64), StorageError> {
         let parts = self.parts.read();
         if let Some(index) = &parts.index {
-            return Ok((
-                (index.offsets.len() * OffsetEntry::LENGTH) as u64,
-                (index.times.len() * TimeEntry::LENGTH) as u64,
-            ));
+            let (offsets, times) = index.entry_counts();
+            return Ok(((offsets * OffsetEntry::LENGTH) as u64, (times * TimeEntry::LENGTH) as u64));
         }
         let length = |kind: &str| -> Result<u64, StorageError> {
             let name = parts.name(self.base_offset, kind);
@@ -361,6 +381,7 @@ impl Segment {
         let largest = {
             let mut parts = self.parts.write();
             let Some(index) = parts.index.as_deref_mut() else { return Ok(()) };
+            self.restore_index(index)?;
             index.truncate(relative, position);
             index.offsets_written = index.offsets_written.min(index.offsets.len());
             index.times_written = index.times_written.min(index.times.len());
@@ -416,8 +437,12 @@ impl Segment {
     pub(crate) fn read_beside(&self, kind: &str) -> Result<Option<Vec<u8>>, StorageError> {
         let parts = self.parts.read();
         match (&parts.index, kind) {
-            (Some(index), names::OFFSET_INDEX) => return Ok(Some(index::encode(&index.offsets))),
-            (Some(index), names::TIME_INDEX) => return Ok(Some(index::encode(&index.times))),
+            (Some(index), names::OFFSET_INDEX) => {
+                return Ok(Some(index::encode(&self.all_entries(kind, &index.offsets, index.offsets_evicted)?)));
+            }
+            (Some(index), names::TIME_INDEX) => {
+                return Ok(Some(index::encode(&self.all_entries(kind, &index.times, index.times_evicted)?)));
+            }
             (_, names::TXN_INDEX) if parts.aborted_unwritten => {
                 return Ok(parts.aborted.as_ref().map(|aborted| txn_index::encode(aborted)));
             }
@@ -455,17 +480,20 @@ impl Segment {
 
     /// Syncs the files beside the batches that recovery will believe: the aborted transactions and the indexes.
     pub(crate) fn sync_beside(&self) -> Result<(), StorageError> {
-        let (aborted, indexes) = {
-            let mut parts = self.parts.write();
-            (std::mem::take(&mut parts.aborted_unsynced), std::mem::take(&mut parts.indexes_unsynced))
-        };
-        if aborted {
-            self.write_missing_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
-            self.home.sync_file(&self.name(names::TXN_INDEX))?;
+        self.sync_aborted()?;
+        if std::mem::take(&mut self.parts.write().indexes_unsynced) {
+            let synced =
+                [names::OFFSET_INDEX, names::TIME_INDEX].iter().try_for_each(|it| self.home.sync_file(&self.name(it)));
+            synced.inspect_err(|_| self.parts.write().indexes_unsynced = true)?;
         }
-        if indexes {
-            self.home.sync_file(&self.name(names::OFFSET_INDEX))?;
-            self.home.sync_file(&self.name(names::TIME_INDEX))?;
+        Ok(())
+    }
+
+    /// Fsyncs the aborted transactions if they have changed.
+    pub(crate) fn sync_aborted(&self) -> Result<(), StorageError> {
+        if std::mem::take(&mut self.parts.write().aborted_unsynced) {
+            let synced = self.write_missing_aborted().and_then(|()| self.home.sync_file(&self.name(names::TXN_INDEX)));
+            synced.inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
         }
         Ok(())
     }

@@ -46,7 +46,7 @@ impl Window {
         if !within {
             let length = (self.end.saturating_sub(position)).min(wanted.max(self.chunk) as u64) as usize;
             self.bytes.resize(length, 0);
-            let read = self.file.read_at(&mut self.bytes, position)?;
+            let read = self.file.read_cooperatively_at(&mut self.bytes, position)?;
             self.bytes.truncate(read);
             self.start = position;
         }

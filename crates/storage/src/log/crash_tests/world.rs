@@ -274,6 +274,10 @@ impl World {
             Step::Sync => self.log().sync().map(|offset| self.model.synced(offset)),
             Step::Checkpoint => {
                 self.checkpoint_starts();
+                // Logs this small would get full checkpoints only after a roll.
+                if self.model.end % 3 == 0 {
+                    self.log().checkpoint()?;
+                }
                 self.directory().checkpoint(&[self.log().clone()])?;
                 self.model.synced(self.model.end);
                 self.starts_are_durable();

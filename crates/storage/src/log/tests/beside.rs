@@ -29,6 +29,7 @@ fn index_that_leads_nowhere_takes_no_aborted_transaction() {
     let mut bench = Bench::new(unverified());
     bench.log().append(Append::from_client(from_producer(1, 0, 0, 2, true), 0)).unwrap();
     end_transaction(bench.log(), 1, 0, false).unwrap();
+    bench.log().checkpoint().unwrap();
     bench.checkpoint();
     bench.tamper("00000000000000000000.index", |content| *content = vec![0, 0, 0, 1, 0, 0, 0, 7]);
     assert!(bench.crash().is_empty());

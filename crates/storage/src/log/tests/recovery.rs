@@ -241,6 +241,7 @@ fn recovery_reads_only_what_was_written_since_the_checkpoint() {
     for _ in 0..20 {
         bench.append(1, 300);
     }
+    bench.log().checkpoint().unwrap();
     bench.checkpoint();
     bench.append(1, 300);
     // A flipped bit far below is not looked at: CRCs are checked only where something may be torn.

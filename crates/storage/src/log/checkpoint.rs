@@ -1,0 +1,196 @@
+//! Checkpoints, which raise the recovery point.
+//!
+//! Recovery starts at the newest producer snapshot at or below the recovery point, and trusts the indexes up to that
+//! snapshot. A *full* checkpoint writes a snapshot and the indexes. A *light* one leaves both behind, so it usually
+//! needs one fsync, and recovery rebuilds them from the batches. Both keep this rule: the indexes are durable up to
+//! every snapshot and every segment boundary at or below the recovery point.
+
+use std::sync::atomic::Ordering;
+
+use types::Offset;
+
+use super::Log;
+use super::writer::OpenLog;
+use crate::error::StorageError;
+use crate::names;
+use crate::segment::Segment;
+
+/// With fewer bytes after the last snapshot, reading them at a recovery costs less than a full checkpoint.
+const MIN_REPLAY_BYTES: u64 = 256 * 1024;
+/// With this many bytes after the last snapshot, a checkpoint is full.
+const MAX_REPLAY_BYTES: u64 = 16 * 1024 * 1024;
+/// Between these limits, one in this many checkpoints is full.
+const FULL_INTERVAL: u8 = 8;
+
+/// What the directory's checkpoint files say about a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// Recovery after a crash truncates nothing below this offset.
+    pub recovery_point: Offset,
+    /// Records before this offset are deleted.
+    pub log_start: Offset,
+    /// All in-sync replicas have the log up to here.
+    pub high_watermark: Offset,
+}
+
+impl Log {
+    /// Takes a full checkpoint: fsyncs the log, its indexes, its leader epochs and a producer snapshot. An unchanged
+    /// log costs nothing.
+    pub fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
+        let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
+        self.raise_recovery_point(false)?;
+        Ok(Checkpoint { recovery_point: self.recovery_point(), log_start, high_watermark })
+    }
+
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.recovery_point() < self.log_end_offset() && self.segment_count() > 0
+    }
+
+    /// Takes a checkpoint if the log has changed, and otherwise releases what only a busy log needs.
+    pub(crate) fn raise_recovery_point(&self, may_be_light: bool) -> Result<(), StorageError> {
+        let mut count = self.checkpoints.lock();
+        if !self.needs_checkpoint() {
+            self.release_tail();
+            return self.give_back_reserve();
+        }
+        *count = count.wrapping_add(1);
+        // The logs of a node take their full checkpoints in different rounds.
+        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.home.partition.partition as u8);
+        let is_due = count.wrapping_add(phase).is_multiple_of(FULL_INTERVAL);
+        if may_be_light && self.light_checkpoint(if is_due { MIN_REPLAY_BYTES } else { MAX_REPLAY_BYTES })? {
+            return Ok(());
+        }
+        self.full_checkpoint()
+    }
+
+    /// Returns false if a full checkpoint is needed.
+    fn light_checkpoint(&self, max_replay_bytes: u64) -> Result<bool, StorageError> {
+        let (truncations, segment, end, start) = self.with_writer(|open| {
+            Ok((self.truncation_count(), open.active.segment.clone(), self.log_end_offset(), open.replay_start()))
+        })?;
+        if start > self.recovery_point()
+            || segment.size().saturating_sub(segment.position_before(start)?) >= max_replay_bytes
+        {
+            return Ok(false);
+        }
+        self.sync_up_to(end)?;
+        segment.sync_aborted()?;
+        self.write_epochs(true)?;
+        self.home.sync_names()?;
+        self.with_writer(|open| {
+            let is_valid = self.truncation_count() == truncations && open.replay_start() == start;
+            if is_valid {
+                self.promise(end);
+            }
+            Ok(is_valid)
+        })
+    }
+
+    fn full_checkpoint(&self) -> Result<(), StorageError> {
+        let (truncations, active, end, snapshot) = self.with_writer(|open| {
+            open.active.index_largest_timestamp();
+            let producers = &open.producers;
+            Ok((self.truncation_count(), open.active.segment.clone(), producers.end(), producers.to_snapshot()))
+        })?;
+        self.sync_up_to(end)?;
+        self.unless_truncated(truncations, || active.write_index())?;
+        let (state, recovery_point) = (self.state.load(), self.recovery_point());
+        for segment in state.segments.iter().skip(state.floor(recovery_point).unwrap_or(0)) {
+            segment.sync_beside()?;
+            if segment.base_offset > recovery_point {
+                self.home.sync_file(&segment.name(names::SNAPSHOT))?;
+            }
+        }
+        self.write_epochs(true)?;
+        let is_valid = || self.truncation_count() == truncations;
+        if !self.place_snapshot(end, &snapshot, &is_valid)? {
+            return Ok(());
+        }
+        let stray = self.with_writer(|open| {
+            if is_valid() {
+                // These two have work only if the log has just rolled or been compacted.
+                self.seal_before(end)?;
+                self.home.sync_names()?;
+                self.promise(end);
+            }
+            Ok(self.stray_snapshots(open))
+        })?;
+        self.unless_truncated(truncations, || self.remove_snapshots(&stray))?;
+        self.with_writer(|open| {
+            if is_valid() {
+                open.producers.snapshots.retain(|offset| !stray.contains(offset));
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn truncation_count(&self) -> u64 {
+        self.truncations.load(Ordering::Acquire)
+    }
+
+    /// Changes files without the writer's lock, unless the log was truncated or moved since the caller read
+    /// `truncations` under that lock. Neither can start meanwhile.
+    pub(super) fn unless_truncated(
+        &self,
+        truncations: u64,
+        change: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let _turn = self.sync_turn.lock();
+        if self.truncation_count() == truncations { change() } else { Ok(()) }
+    }
+
+    /// Writes a snapshot of the producers durably; false where it has no place any more. Those who append wait for its new name only,
+    /// and not for the disk.
+    fn place_snapshot(&self, end: Offset, snapshot: &[u8], is_valid: &dyn Fn() -> bool) -> Result<bool, StorageError> {
+        let name = names::file_name(end, names::SNAPSHOT);
+        // A start that finds it under this name removes it.
+        let unplaced = format!("{name}.new{}", names::TEMPORARY);
+        self.home.write(&unplaced, snapshot, false)?;
+        self.home.sync_file(&unplaced)?;
+        let is_placed = self.with_writer(|open| {
+            // The log may have moved to another directory meanwhile, without the file.
+            let is_placed = is_valid() && self.home.rename(&unplaced, &name)?;
+            if is_placed {
+                open.producers.snapshots.insert(end);
+            }
+            Ok(is_placed)
+        })?;
+        if is_placed {
+            self.home.sync_names()?;
+        } else {
+            self.home.remove(&unplaced)?;
+        }
+        Ok(is_placed)
+    }
+
+    /// Snapshots that are neither the newest nor at the base offset of a segment.
+    pub(super) fn stray_snapshots(&self, open: &OpenLog) -> Vec<Offset> {
+        let state = self.state.load();
+        let is_stray = |offset: &Offset| state.segments.binary_search_by_key(offset, |it| it.base_offset).is_err();
+        open.producers.snapshots.iter().rev().skip(1).copied().filter(is_stray).collect()
+    }
+
+    pub(super) fn remove_snapshots(&self, offsets: &[Offset]) -> Result<(), StorageError> {
+        offsets.iter().try_for_each(|&offset| self.home.remove(&names::file_name(offset, names::SNAPSHOT)))
+    }
+
+    /// Writes a snapshot that the recovery point covers already, after what light checkpoints have left out.
+    pub(super) fn write_covered_snapshot(
+        &self,
+        active: &Segment,
+        name: &str,
+        snapshot: &[u8],
+    ) -> Result<(), StorageError> {
+        active.write_index()?;
+        active.sync_beside()?;
+        self.home.write(name, snapshot, false)?;
+        self.home.sync_file(name)
+    }
+}
+
+impl OpenLog {
+    /// The newest snapshot or segment boundary.
+    fn replay_start(&self) -> Offset {
+        self.producers.snapshots.last().copied().unwrap_or(0).max(self.active.segment.base_offset)
+    }
+}

@@ -1,0 +1,90 @@
+//! A blocked disk operation blocks neither the runtime's only worker nor, in a checkpoint, the log's writer.
+
+use std::sync::mpsc;
+
+use super::*;
+
+fn filled() -> (SimulatedDisk, Bench) {
+    let simulated = SimulatedDisk::new(1);
+    let bench = Bench::on(simulated.disk(), LogOptions { index_interval_bytes: 0, ..unverified() });
+    (0..100).for_each(|_| _ = bench.append(1, 10));
+    (simulated, bench)
+}
+
+fn append(log: &Log) {
+    log.append(Append::from_client(plain(1, 10, 1000), 0)).unwrap();
+}
+
+/// Runs `blocked` on the only worker until the disk holds it. Does a task with `other` finish meanwhile?
+fn runs_beside(simulated: &SimulatedDisk, bench: &Bench, blocked: fn(&Log), other: fn(&Log)) -> bool {
+    let workers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+    let log = bench.log.clone().unwrap();
+    let first = workers.spawn(async move { blocked(&log) });
+    while simulated.blocked_threads() == 0 {
+        assert!(!first.is_finished(), "the disk held nothing");
+        std::thread::yield_now();
+    }
+    let ((done, finished), log) = (mpsc::channel(), bench.log.clone().unwrap());
+    workers.spawn(async move {
+        other(&log);
+        done.send(())
+    });
+    let has_run = finished.recv_timeout(Duration::from_secs(60)).is_ok();
+    simulated.let_reads_go();
+    simulated.let_writes_go();
+    workers.block_on(first).unwrap();
+    has_run
+}
+
+#[test]
+fn cold_searches_block_no_other_task() {
+    let searches: [fn(&Log); 3] = [
+        |log| assert!(log.read(3, 500, true, Isolation::LogEnd).unwrap().slice.is_some()),
+        |log| assert!(log.offset_for_timestamp(1, u64::MAX).unwrap().is_some()),
+        |log| assert!(log.offset_of_max_timestamp(u64::MAX).unwrap().is_some()),
+    ];
+    for (number, search) in searches.into_iter().enumerate() {
+        for file in [".log", "index"] {
+            let (simulated, bench) = filled();
+            if file == "index" {
+                bench.log().roll().unwrap();
+            }
+            simulated.hold_reads_of(file);
+            assert!(runs_beside(&simulated, &bench, search, append), "search {number} in {file}");
+        }
+    }
+}
+
+#[test]
+fn first_append_and_roll_block_no_other_task() {
+    let simulated = SimulatedDisk::new(1);
+    let bench = Bench::on(simulated.disk(), LogOptions { segment_bytes: 100, ..unverified() });
+    for file in ["/logs", ".index"] {
+        simulated.hold_writes_to(file);
+        assert!(runs_beside(&simulated, &bench, append, |log| assert!(log.is_slow())), "{file}");
+        assert!(!bench.log().is_slow());
+    }
+}
+
+#[test]
+fn append_does_not_wait_for_the_index_writes_of_a_checkpoint() {
+    let (simulated, bench) = filled();
+    simulated.hold_writes_to(".index");
+    assert!(runs_beside(&simulated, &bench, |log| _ = Disk::block_in_place(|| log.checkpoint()).unwrap(), append));
+}
+
+#[test]
+fn repeated_slow_writes_mark_all_logs_of_the_directory() {
+    let (simulated, bench) = filled();
+    let directory = bench.directory.as_ref().unwrap();
+    let other = directory.create_log(TopicPartition::new("other", 0), Uuid::ZERO, bench.options.clone());
+    for _ in 0..2 {
+        assert!(!other.is_slow());
+        simulated.hold_writes_to(".log");
+        let delay = |log: &Log| log.clock.advance(Duration::from_millis(2));
+        assert!(runs_beside(&simulated, &bench, |log| Disk::block_in_place(|| append(log)), delay));
+    }
+    assert!(other.is_slow());
+    (0..8).for_each(|_| append(bench.log()));
+    assert!(!other.is_slow());
+}

@@ -1,0 +1,68 @@
+//! Reads from the tail cache.
+
+use runtime::Random;
+
+use super::*;
+use crate::log::tail::LEASED_BYTES;
+
+#[test]
+fn append_is_one_write_and_readers_at_the_tail_do_not_use_the_file() {
+    let simulated = SimulatedDisk::new(1);
+    let bench = Bench::on(simulated.disk(), unverified());
+    bench.options.memory.limit_tails(1 << 20);
+    let log = bench.log();
+    log.read(0, u32::MAX, true, Isolation::LogEnd).unwrap();
+    (0..10).for_each(|_| _ = bench.append(1, 1000));
+    let file = bench.disk.open(&bench.path("00000000000000000000.log"), Open::ReadWrite).unwrap();
+    for end in 11..60 {
+        let before = simulated.operations();
+        bench.append(1, 1000);
+        assert_eq!(simulated.operations(), before + 1);
+        // A search or a read of the file would now fail.
+        file.set_len(0).unwrap();
+        log.advance_high_watermark(end - 9);
+        for (isolation, count) in [(Isolation::LogEnd, 11), (Isolation::HighWatermark, 2), (Isolation::LastStable, 2)] {
+            assert_eq!(read_all(log, end - 11, isolation), Vec::from_iter(end - 11..end - 11 + count));
+        }
+    }
+    assert_eq!(bench.options.memory.tail_bytes(), LEASED_BYTES);
+    (0..2).for_each(|_| bench.checkpoint());
+    assert_eq!(bench.options.memory.tail_bytes(), 0, "an idle log caches nothing");
+}
+
+#[test]
+fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
+    for seed in 0..20 {
+        let (random, limit) = (Random::seeded(seed), (seed as usize % 2) << 20);
+        let below = |limit: u64| (random.next_u64() % limit) as i64;
+        let bench = Bench::new(LogOptions { segment_bytes: 200_000, ..unverified() });
+        bench.options.memory.limit_tails(limit);
+        let (log, mut hits) = (bench.log(), 0);
+        for time in 0..400 {
+            let near_end = || (log.log_end_offset() - below(5)).max(0);
+            match below(20) {
+                0 => _ = log.truncate_to(near_end()).unwrap(),
+                1 => log.release_tail(),
+                2..8 => _ = log.advance_high_watermark(near_end()),
+                _ => {
+                    let batch = |_| Append::from_client(plain(1, 1 << below(15), time), 0);
+                    assert!(log.append_all(&Vec::from_iter((0..=below(2)).map(batch))).iter().all(Result::is_ok));
+                }
+            }
+            let (from, isolation) = (near_end(), [Isolation::LogEnd, Isolation::LastStable][below(2) as usize]);
+            let read = log.read(from, below(40_000) as u32, true, isolation).unwrap();
+            let end = if isolation == Isolation::LogEnd { read.log_end_offset } else { read.high_watermark };
+            assert_eq!(read.slice.is_some(), from < end, "seed {seed}");
+            let Some(mut slice) = read.slice else { continue };
+            let (cached, stored) = (slice.bytes.take(), slice.read().unwrap());
+            assert!(
+                Batches::new(&stored).map(|it| it.unwrap().base_offset()).eq(from..read.next_offset),
+                "seed {seed}"
+            );
+            assert!(read.next_offset <= end && bench.options.memory.tail_bytes() <= limit);
+            hits += usize::from(cached.is_some());
+            assert!(cached.is_none_or(|it| it == stored && (limit > 0 || it.len() <= 4096)), "seed {seed}");
+        }
+        assert!(hits > 10, "seed {seed}: {hits}");
+    }
+}

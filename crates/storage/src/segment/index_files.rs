@@ -1,0 +1,97 @@
+//! Writes the active segment's index entries to their files, and evicts written entries from memory.
+
+use std::io::IoSlice;
+
+use runtime::Open;
+
+use super::{MemoryIndex, Segment};
+use crate::error::StorageError;
+use crate::format::index::{self, IndexEntry};
+use crate::names;
+
+/// Written entries that an eviction keeps, for readers near the log end.
+const KEPT_ENTRIES: usize = 16;
+
+impl Segment {
+    /// Appends the new entries to the files. Appends and reads continue meanwhile; truncations must not.
+    pub(crate) fn write_index(&self) -> Result<(), StorageError> {
+        let _writing = self.index_files.lock();
+        self.append_entries(names::OFFSET_INDEX, |it| (&it.offsets, it.offsets_evicted, &mut it.offsets_written))?;
+        self.append_entries(names::TIME_INDEX, |it| (&it.times, it.times_evicted, &mut it.times_written))
+    }
+
+    fn append_entries<E: IndexEntry>(
+        &self,
+        kind: &str,
+        select: impl Fn(&mut MemoryIndex) -> (&Vec<E>, usize, &mut usize),
+    ) -> Result<(), StorageError> {
+        let unwritten = self.with_index(|index| {
+            let (entries, evicted, written) = select(index);
+            (index::encode(&entries[*written..]), ((evicted + *written) * E::LENGTH) as u64, entries.len())
+        });
+        let Some((bytes, position, count)) = unwritten else { return Ok(()) };
+        let name = self.name(kind);
+        let file = self.home.open(&name, Open::Create)?;
+        let mut has_changed = !bytes.is_empty();
+        let written = self.home.insist(|| {
+            // Only if needed: ext4 flushes a file at once that was truncated to zero.
+            if file.len()? != position {
+                has_changed = true;
+                file.set_len(position)?;
+            }
+            file.write_all_at(&[IoSlice::new(&bytes)], position)
+        });
+        self.parts.write().indexes_unsynced |= has_changed;
+        written.map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
+        self.with_index(|index| *select(index).2 = count);
+        Ok(())
+    }
+
+    /// Frees the memory of written entries. Searches find them in the files.
+    pub(crate) fn evict_index(&self) {
+        fn evict<E: Copy>(entries: &mut Vec<E>, evicted: &mut usize, written: &mut usize) {
+            let count = written.saturating_sub(KEPT_ENTRIES);
+            (*entries, *evicted, *written) = (entries[count..].to_vec(), *evicted + count, *written - count);
+        }
+        let _writing = self.index_files.lock();
+        self.with_index(|it| {
+            evict(&mut it.offsets, &mut it.offsets_evicted, &mut it.offsets_written);
+            evict(&mut it.times, &mut it.times_evicted, &mut it.times_written);
+        });
+    }
+
+    /// Reads evicted entries back.
+    pub(super) fn restore_index(&self, index: &mut MemoryIndex) -> Result<(), StorageError> {
+        self.restore(names::OFFSET_INDEX, &mut index.offsets, &mut index.offsets_evicted, &mut index.offsets_written)?;
+        self.restore(names::TIME_INDEX, &mut index.times, &mut index.times_evicted, &mut index.times_written)
+    }
+
+    fn restore<E: IndexEntry>(
+        &self,
+        kind: &str,
+        entries: &mut Vec<E>,
+        evicted: &mut usize,
+        written: &mut usize,
+    ) -> Result<(), StorageError> {
+        let all = self.all_entries(kind, entries, *evicted)?;
+        // A file that has lost entries is rewritten from there on.
+        let found = all.len() - entries.len();
+        *written = if found == *evicted { found + *written } else { found };
+        (*entries, *evicted) = (all, 0);
+        Ok(())
+    }
+
+    /// The evicted entries, followed by those in memory.
+    pub(super) fn all_entries<E: IndexEntry>(
+        &self,
+        kind: &str,
+        in_memory: &[E],
+        evicted: usize,
+    ) -> Result<Vec<E>, StorageError> {
+        let content = if evicted > 0 { self.home.read_if_there(&self.name(kind))? } else { None };
+        let mut all: Vec<E> = index::decode(&content.unwrap_or_default());
+        all.truncate(evicted);
+        all.extend_from_slice(in_memory);
+        Ok(all)
+    }
+}
