@@ -27,7 +27,7 @@ fn a_link_with_a_tools_name_is_that_tool() {
         link
     };
     for name in ["kafka-topics", "kafka-topics.sh", "kafka-server-start.sh"] {
-        assert_eq!(text(&run(&link(name), &["--version"])), "4.3.1\n", "{name}");
+        assert_eq!(text(&run(&link(name), &["--version"])), "4.4.0\n", "{name}");
     }
     assert_eq!(text(&run(&link("kafka-storage.sh"), &["random-uuid"])).trim_end().len(), 22);
     assert!(text(&run(&link("another-name"), &["--version"])).starts_with("vltava "));

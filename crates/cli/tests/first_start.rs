@@ -168,7 +168,7 @@ fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
     let told = log_of(directory.path());
     let warnings: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("warning: ")).collect();
     let named = |part: &str| warnings.iter().filter(|line| line.contains(part)).count();
-    assert_eq!(named("share.version=1, which this version does not support yet"), 1, "{warnings:?}");
+    assert_eq!(named("share.version"), 0, "{warnings:?}");
     assert_eq!(named("num.network.threads is set but has no effect in Vltava"), 1, "{warnings:?}");
     assert_eq!(named("group.version"), 0, "{warnings:?}");
     assert_eq!(

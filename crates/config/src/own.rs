@@ -100,8 +100,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          producers that have been idle for an hour are expired. At the limit, new producers are rejected with a \
          retriable error."
     "vltava.index.memory.bytes" Long = Is("8589934592"), AtLeast(1048576), Medium, ReadOnly, Yes;
-        "The memory limit for the indexes of active segments, in bytes. Above it, the segments with the largest \
-         indexes roll early."
+        "The memory limit for the indexes of active segments, in bytes. Above it, the largest indexes are \
+         moved to their files."
     "vltava.max.segments" Int = Is("1000000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The limit on the total number of segments in all logs open for writing. At the limit, a log with four or \
          more segments rolls only at 512 MiB, regardless of its topic configuration."

@@ -12,7 +12,7 @@ use terminal::exit::Failure;
 use super::deprecated;
 
 /// The version of Apache Kafka whose flags and output these are; scripts ask for it, and compare it as a whole.
-const KAFKA_VERSION: &str = "4.3.1";
+const KAFKA_VERSION: &str = "4.4.0";
 /// What Kafka's admin gives a call.
 const KAFKA_TIMEOUT_MS: u64 = 60_000;
 

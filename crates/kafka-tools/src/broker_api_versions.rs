@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use clap::Parser;
 use terminal::exit::Failure;
-use vltava_client::{Node, NodeApiVersions};
-use wire::ApiKey;
+use vltava_client::{Admin, Node, NodeApiVersions};
+use wire::{ApiKey, Request, UnregisterControllerRequest};
 
 use super::arguments::Bootstrap;
 use super::printed::{Printed, message};
+
+/// An API of Kafka that Vltava does not implement.
+const TOPOLOGY_UPDATE: (i16, &str) = (93, "StreamsGroupTopologyDescriptionUpdate");
 
 /// Show the API versions that each broker supports.
 #[derive(Debug, Parser)]
@@ -19,20 +22,23 @@ pub(crate) struct BrokerApiVersions {
 
 impl BrokerApiVersions {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let admin = self.bootstrap.connect().admin()?;
-        let nodes = admin.nodes().await?;
-        let mut versions = admin.api_versions().await?;
-        let mut printed = Printed::new();
-        for node in nodes {
-            let title = title(&node);
-            match versions.remove(&node.id) {
-                Some(Ok(spoken)) => printed.line(format!("{title} -> {}", apis(&spoken))),
-                Some(Err(error)) => printed.line(format!("{title} -> ERROR: {}", message(&error))),
-                None => {}
-            }
-        }
-        Ok(printed)
+        describe(&self.bootstrap.connect().admin()?).await
     }
+}
+
+pub(super) async fn describe(admin: &Admin) -> Result<Printed, Failure> {
+    let nodes = admin.nodes().await?;
+    let mut versions = admin.api_versions().await?;
+    let mut printed = Printed::new();
+    for node in nodes {
+        let title = title(&node);
+        match versions.remove(&node.id) {
+            Some(Ok(spoken)) => printed.line(format!("{title} -> {}", apis(&spoken))),
+            Some(Err(error)) => printed.line(format!("{title} -> ERROR: {}", message(&error))),
+            None => {}
+        }
+    }
+    Ok(printed)
 }
 
 /// A node as the Java client writes it.
@@ -45,20 +51,26 @@ fn apis(spoken: &NodeApiVersions) -> String {
     let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
     let mut lines: BTreeMap<i16, String> =
         unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
+    for (api, name) in [TOPOLOGY_UPDATE, (UnregisterControllerRequest::CODE, "UnregisterController")] {
+        lines.insert(api, format!("{name}({api}): UNSUPPORTED"));
+    }
     for (&api, versions) in &spoken.versions {
         let range = match (versions.start(), versions.end()) {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first} to {last}"),
         };
-        let line = match (ApiKey::from_code(api), spoken.usable(api)) {
+        let name = NodeApiVersions::api_name(api)
+            .or((api == TOPOLOGY_UPDATE.0).then_some(TOPOLOGY_UPDATE.1))
+            .unwrap_or("UNKNOWN");
+        let line = match (ApiKey::of_request(api), spoken.usable(api)) {
             // The broker does not advertise it to Apache Kafka's tool.
             (Some(key), _) if key.is_vltava_only() => continue,
-            (None, _) => format!("UNKNOWN({api}): {range}"),
-            (Some(key), Some(usable)) => format!("{}({api}): {range} [usable: {usable}]", key.name()),
+            (None, _) => format!("{name}({api}): {range}"),
+            (Some(_), Some(usable)) => format!("{name}({api}): {range} [usable: {usable}]"),
             (Some(key), None) if versions.start() > key.versions().end() => {
-                format!("{}({api}): {range} [unusable: node too new]", key.name())
+                format!("{name}({api}): {range} [unusable: node too new]")
             }
-            (Some(key), None) => format!("{}({api}): {range} [unusable: node too old]", key.name()),
+            (Some(_), None) => format!("{name}({api}): {range} [unusable: node too old]"),
         };
         lines.insert(api, line);
     }

@@ -27,6 +27,14 @@ enum Verb {
         #[arg(long, short = 'i', value_name = "ID")]
         id: i32,
     },
+    /// Unregister a controller.
+    UnregisterController {
+        /// The controller's id.
+        #[arg(long, short = 'i', value_name = "ID")]
+        id: i32,
+    },
+    /// Show the API versions that each broker or controller supports.
+    ApiVersions,
     /// List the nodes and their endpoints.
     ListEndpoints {
         /// Include fenced brokers (registered, but not active).
@@ -51,11 +59,27 @@ impl Cluster {
                 }
                 Err(error) => return Err(failure(error)),
             },
+            Verb::UnregisterController { id } => {
+                unregister_controller(&admin, id).await?;
+                printed.line(format!("Controller {id} is no longer registered."));
+            }
+            Verb::ApiVersions => return super::broker_api_versions::describe(&admin).await,
             Verb::ListEndpoints { include_fenced_brokers } => {
                 endpoints(&admin, include_fenced_brokers, &mut printed).await?;
             }
         }
         Ok(printed)
+    }
+}
+
+pub(super) async fn unregister_controller(admin: &Admin, id: i32) -> Result<(), Failure> {
+    match admin.unregister_controller(id).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Failure::new(format!("Controller ID {id} is not currently registered."))),
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Err(Failure::new(
+            "The target cluster does not support the controller unregistration API. It needs metadata.version 4.4-IV2.",
+        )),
+        Err(error) => Err(failure(error)),
     }
 }
 

@@ -140,7 +140,7 @@ mod tests {
         commands().for_each(|command| command.debug_assert());
     }
 
-    /// Every flag of Apache Kafka 4.3.1's tools, a line for each tool and for each of its verbs. `--version` is not a flag to the parser.
+    /// Every flag of Apache Kafka 4.4.0's tools, a line for each tool and for each of its verbs. `--version` is not a flag to the parser.
     const FLAGS: &str = include_str!("flags.txt");
 
     #[test]

@@ -61,6 +61,9 @@ struct RemoveController {
     /// The id of the controller's metadata directory.
     #[arg(long, short = 'd', value_name = "ID")]
     controller_directory_id: Uuid,
+    /// Also remove the controller's registration.
+    #[arg(long)]
+    unregister: bool,
     /// Show what would be done without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -81,7 +84,16 @@ impl MetadataQuorum {
                     self.bootstrap.connect()?.admin()?.remove_raft_voter(id, directory).await?;
                 }
                 let said = if verb.dry_run { "DRY RUN of removing " } else { "Removed " };
-                printed.line(format!("{said} KRaft controller {id} with directory id {directory}"));
+                printed.line(format!("{said}KRaft controller {id} with directory id {directory}"));
+                if verb.unregister && verb.dry_run {
+                    printed.line(format!("DRY RUN of unregistering KRaft controller {id}"));
+                } else if verb.unregister {
+                    let admin = self.bootstrap.connect()?.admin()?;
+                    let context =
+                        format!("the voter is removed, but `kafka-cluster unregister-controller --id {id}` failed");
+                    super::cluster::unregister_controller(&admin, id).await.map_err(|error| error.about(context))?;
+                    printed.line(format!("Unregistered KRaft controller {id}"));
+                }
             }
         }
         Ok(printed)

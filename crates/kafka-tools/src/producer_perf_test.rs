@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::{ArgAction, Parser, ValueEnum};
 use runtime::{Disk, Random};
 use terminal::config_file::client_properties;
 use terminal::exit::Failure;
@@ -64,6 +64,25 @@ pub(crate) struct ProducerPerfTest {
     /// Interval between progress reports, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
+    /// How keys are chosen.
+    #[arg(long, value_enum, default_value = "none")]
+    key_distribution: KeyDistribution,
+    /// The number of different keys. Keys are decimal integers from 0.
+    #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u64).range(1..))]
+    record_key_range: Option<u64>,
+    /// The seed for random keys and payloads.
+    #[arg(long, value_name = "SEED", default_value_t = 0, allow_hyphen_values = true)]
+    random_seed: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum KeyDistribution {
+    /// Null keys.
+    None,
+    /// Round-robin over --record-key-range.
+    Range,
+    /// At random from --record-key-range.
+    Random,
 }
 
 /// Where transactions are committed if no duration is given.
@@ -81,6 +100,9 @@ struct Done {
 
 impl ProducerPerfTest {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        if (self.key_distribution == KeyDistribution::None) != self.record_key_range.is_none() {
+            return Err(Failure::new("use --record-key-range together with --key-distribution range or random"));
+        }
         let payloads = self.payloads()?;
         let transactional = self.transactional_id.is_some() || self.transaction_duration_ms.is_some();
         let producer = self.producer(transactional)?;
@@ -112,6 +134,8 @@ impl ProducerPerfTest {
     ) -> Result<(), Failure> {
         let transaction = Duration::from_millis(self.transaction_duration_ms.unwrap_or(TRANSACTION_MS));
         let began = Instant::now();
+        // A second sequence, so that keys are independent of payloads.
+        let random = Random::seeded(!self.random_seed as u64);
         let mut open: Option<Instant> = None;
         for number in 0..self.num_records {
             if transactional && open.is_none() {
@@ -120,8 +144,16 @@ impl ProducerPerfTest {
             }
             let payload = payloads.next(number);
             let bytes = payload.len();
+            let key = self.record_key_range.map(|range| match self.key_distribution {
+                KeyDistribution::Random => (random.next_u64() % range).to_string(),
+                _ => (number % range).to_string(),
+            });
+            let mut record = ProducerRecord::to(&self.topic).value(payload);
+            if let Some(key) = &key {
+                record = record.key(key.as_bytes());
+            }
             let sent = Instant::now();
-            let delivery = producer.send(ProducerRecord::to(&self.topic).value(payload)).await?;
+            let delivery = producer.send(record).await?;
             let (done, warmup) = (done.clone(), number < self.warmup_records);
             tokio::spawn(async move {
                 match delivery.await {
@@ -184,10 +216,10 @@ impl ProducerPerfTest {
                 return Err(Failure::new("File does not exist or empty file provided."));
             }
             terminal::print(&format!("Number of records read: {}\n", all.len()))?;
-            return Ok(Payloads::OneOf(all, Random::seeded(0)));
+            return Ok(Payloads::OneOf(all, Random::seeded(self.random_seed as u64)));
         }
         Ok(match self.record_size {
-            Some(size) => Payloads::Letters(vec![0; size], Random::seeded(0)),
+            Some(size) => Payloads::Letters(vec![0; size], Random::seeded(self.random_seed as u64)),
             None => Payloads::Numbers(Vec::new()),
         })
     }

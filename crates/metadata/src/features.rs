@@ -5,6 +5,7 @@
 //! is finalized by a control record of the quorum, never by a FeatureLevelRecord.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 /// Which records may be written, and which versions of them.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -173,6 +174,14 @@ pub const FEATURES: [Feature; 6] = [
     Feature { name: SHARE_VERSION, maximum: 2, defaults: &[(28, 1), (31, 2)], needs: &[] },
     Feature { name: STREAMS_VERSION, maximum: 1, defaults: &[(29, 1)], needs: &[] },
 ];
+
+/// The levels of a feature that Vltava supports. An unknown feature must be off.
+pub fn supported_levels(name: &str) -> RangeInclusive<i16> {
+    match name {
+        METADATA_VERSION => MetadataVersion::MINIMUM.0..=MetadataVersion::LATEST.0,
+        _ => 0..=Feature::named(name).map_or(0, |feature| feature.maximum),
+    }
+}
 
 impl Feature {
     /// The feature with this name.

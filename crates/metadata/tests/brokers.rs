@@ -548,3 +548,20 @@ fn new_controller_does_not_unfence_a_broker_that_has_not_read_its_registration()
     assert_eq!(reply_at(epoch + 1), Ok((false, true)));
     assert_eq!(reply_at(epoch + 2), Ok((true, false)));
 }
+
+#[test]
+fn controller_is_unregistered_from_level_33() {
+    for (name, expected) in [("4.4-IV1", [Err(ErrorCode::UnsupportedVersion); 2]), ("4.4-IV2", [Ok(true), Ok(false)])] {
+        let mut cluster = Cluster::of(version(name), 1);
+        let registration =
+            RegisterController { controller_id: 777, incarnation_id: Uuid::ZERO, endpoints: vec![], features: vec![] };
+        cluster.ask(Command::RegisterController(registration));
+        let active = cluster.options.node_id;
+        let mut unregister = |id| match cluster.ask(Command::UnregisterController(id)) {
+            Answer::UnregisterController(result) => result.map_err(|refusal| refusal.code),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!([unregister(777), unregister(777)], expected);
+        assert_eq!(unregister(active), Err(ErrorCode::InvalidRequest));
+    }
+}

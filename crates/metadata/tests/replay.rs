@@ -14,7 +14,7 @@ use crate::support::*;
 
 const TOPICS: [&str; 4] = ["a", "b.c", "b_c", "d"];
 const FEATURES: [&str; 3] = ["metadata.version", "eligible.leader.replicas.version", "transaction.version"];
-const VERSIONS: [&str; 5] = ["3.3", "3.6-IV2", "4.0", "4.1", "4.3"];
+const VERSIONS: [&str; 6] = ["3.3", "3.6-IV2", "4.0", "4.1", "4.3", "4.4"];
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -36,6 +36,7 @@ enum Step {
     ProducerIds(NodeId),
     Feature { feature: usize, level: i16, upgrade_type: i8 },
     RegisterController(u8),
+    UnregisterController,
     NoOp,
     Pass(u64),
     FailOver,
@@ -74,6 +75,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..FEATURES.len(), 0..31i16, 1..4i8)
             .prop_map(|(feature, level, upgrade_type)| Step::Feature { feature, level, upgrade_type }),
         1 => (0..2u8).prop_map(Step::RegisterController),
+        1 => Just(Step::UnregisterController),
         1 => Just(Step::NoOp),
         2 => (0..12_000u64).prop_map(Step::Pass),
         1 => Just(Step::FailOver),
@@ -146,6 +148,7 @@ fn take(cluster: &mut Cluster, step: Step) {
             let upgrade_type = UpgradeType::from_code(upgrade_type).expect("1 to 3");
             let _ = cluster.update_feature(FEATURES[feature], level, upgrade_type);
         }
+        Step::UnregisterController => drop(cluster.ask(Command::UnregisterController(100))),
         Step::RegisterController(incarnation) => {
             let incarnation_id = Uuid::from_bytes([incarnation; 16]);
             let command =

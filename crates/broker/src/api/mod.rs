@@ -5,6 +5,7 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
+//! - `forwarded_either`: the same for two requests that have one `ApiKey`.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
 
@@ -126,7 +127,7 @@ rows! {
     DescribeProducers => local(records::describe_producers::handle),
     BrokerRegistration => local(controller::broker_registration::handle),
     BrokerHeartbeat => local(controller::broker_heartbeat::handle),
-    UnregisterBroker => forwarded(cluster::unregister_broker::handle),
+    UnregisterBroker => forwarded_either(cluster::unregister_broker::handle, cluster::unregister_controller::handle),
     DescribeTransactions => local(transactions::describe_transactions::handle),
     ListTransactions => local(transactions::list_transactions::handle),
     AllocateProducerIds => local(controller::allocate_producer_ids::handle),

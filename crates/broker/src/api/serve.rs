@@ -57,6 +57,22 @@ where
     forwarded_if(context, body, |_| true, handler)
 }
 
+/// The same for two requests that have one `ApiKey`. The number in the header selects the handler.
+pub(super) fn forwarded_either<R, F, S, G>(
+    context: Context,
+    body: Reader,
+    first: impl FnOnce(Context, R) -> F + Send + 'static,
+    second: impl FnOnce(Context, S) -> G + Send + 'static,
+) -> Reply
+where
+    R: wire::Request + Send + 'static,
+    F: Future<Output = R::Response> + Send + 'static,
+    S: wire::Request + Send + 'static,
+    G: Future<Output = S::Response> + Send + 'static,
+{
+    if context.api_code() == S::CODE { forwarded(context, body, second) } else { forwarded(context, body, first) }
+}
+
 /// The same for a request that passes a check which only the client's broker can make. The handler rejects the others.
 pub(super) fn forwarded_if<R, O, F>(
     context: Context,

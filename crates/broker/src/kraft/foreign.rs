@@ -4,7 +4,10 @@
 //! The node stops and leaves a marker file that prevents further starts. A sole voter raises its epoch at every start,
 //! so a supervisor that restarts it would soon give it a higher epoch than the other quorum has, and depose its leader.
 
+use std::path::Path;
+
 use quorum::Alarm;
+use runtime::Disk;
 
 use super::log::MetadataLog;
 
@@ -29,26 +32,23 @@ impl MetadataLog {
     pub(super) fn mark_foreign_quorum(&self, alarm: &Alarm) -> String {
         let cause = alarm.to_string();
         match self.write_file(MARKER_FILE, cause.as_bytes()).map_err(String::from) {
-            Ok(()) => self.foreign_quorum_message(&cause),
+            Ok(()) => foreign_quorum_message(&self.path, &cause),
             Err(error) => format!("{cause}. {REMEDY}. Do not restart it before that: {error}"),
         }
     }
+}
 
-    /// Fails if an earlier run left the marker file.
-    pub(super) fn check_no_foreign_quorum(&self) -> Result<(), String> {
-        let path = self.path.join(MARKER_FILE);
-        if !self.disk.exists(&path) {
-            return Ok(());
-        }
-        let cause = self.disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        Err(self.foreign_quorum_message(String::from_utf8_lossy(&cause).trim()))
+/// Fails if an earlier run left the marker file.
+pub(super) fn check_no_foreign_quorum(disk: &Disk, directory: &Path) -> Result<(), String> {
+    let path = directory.join(MARKER_FILE);
+    if !disk.exists(&path) {
+        return Ok(());
     }
+    let cause = disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    Err(foreign_quorum_message(directory, String::from_utf8_lossy(&cause).trim()))
+}
 
-    fn foreign_quorum_message(&self, cause: &str) -> String {
-        let path = self.path.join(MARKER_FILE);
-        format!(
-            "{cause}. {REMEDY}. To keep this node's quorum instead, stop the other one and delete {}",
-            path.display()
-        )
-    }
+fn foreign_quorum_message(directory: &Path, cause: &str) -> String {
+    let path = directory.join(MARKER_FILE);
+    format!("{cause}. {REMEDY}. To keep this node's quorum instead, stop the other one and delete {}", path.display())
 }

@@ -7,10 +7,11 @@
 //! bytes inverted. It is overwritten without an fsync, so after a power failure it can be old or invalid.
 
 use std::io::IoSlice;
+use std::path::Path;
 
 use batch::Records;
 use quorum::{Completeness, ControlRecord, EpochEnd, LogIdentity};
-use runtime::Open;
+use runtime::{Disk, Open};
 use types::Offset;
 
 use super::log::{AppendFailure, MetadataLog, Replayed};
@@ -23,14 +24,8 @@ const MAX_FILE_BYTES: usize = 256;
 impl MetadataLog {
     /// Adds the identity and the committed positions to the facts of a replayed log.
     pub(super) fn read_identity(&self, replayed: &mut Replayed) -> Result<(), String> {
-        let (path, facts) = (self.path.join(IDENTITY_FILE), &mut replayed.facts);
-        if self.disk.exists(&path) {
-            let bytes = self.disk.read_at_most(&path, MAX_FILE_BYTES);
-            let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-            let corrupt =
-                || format!("{} is corrupt: delete it, and start this node while the others run", path.display());
-            facts.identity = Some(parse_identity(&String::from_utf8_lossy(&bytes)).ok_or_else(corrupt)?);
-        }
+        let facts = &mut replayed.facts;
+        facts.identity = read_identity_file(&self.disk, &self.path)?;
         let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
         facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
         // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
@@ -73,6 +68,17 @@ impl MetadataLog {
         let checksum = (batch.max_timestamp() as u64) << 32 | u64::from(batch.header().crc());
         matches!(record, ControlRecord::LeaderChange(_)).then_some(checksum)
     }
+}
+
+pub(super) fn read_identity_file(disk: &Disk, directory: &Path) -> Result<Option<LogIdentity>, String> {
+    let path = directory.join(IDENTITY_FILE);
+    if !disk.exists(&path) {
+        return Ok(None);
+    }
+    let bytes = disk.read_at_most(&path, MAX_FILE_BYTES);
+    let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let corrupt = || format!("{} is corrupt: delete it, and start this node while the others run", path.display());
+    parse_identity(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(corrupt)
 }
 
 fn parse_identity(text: &str) -> Option<LogIdentity> {

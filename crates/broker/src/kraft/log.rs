@@ -12,9 +12,9 @@ use quorum::{
 };
 use records::MetadataRecord;
 use runtime::{Disk, Open};
-use storage::inspect::{Damage, believed_to, first_damage};
+use storage::inspect::{Damage, first_damage};
 use storage::{Log, LogDirectory, StorageError};
-use types::{CLUSTER_METADATA, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::checkpoint::{Checkpoint, control_batch};
 use super::controller::Draft;
@@ -69,6 +69,7 @@ pub(super) struct MetadataLog {
 }
 
 /// What the log held when it was opened.
+#[derive(Default)]
 pub(super) struct Replayed {
     /// For the quorum.
     pub(super) facts: LogFacts,
@@ -99,13 +100,7 @@ impl MetadataLog {
 
     /// The content of `quorum-state`, if there is one.
     pub(super) fn quorum_state(&self) -> Result<Option<QuorumState>, String> {
-        let path = self.path.join(QUORUM_STATE_FILE);
-        if !self.disk.exists(&path) {
-            return Ok(None);
-        }
-        let bytes = self.disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let text = String::from_utf8_lossy(&bytes);
-        QuorumState::parse(&text).map(Some).map_err(|error| format!("{} is corrupt: {error}", path.display()))
+        read_quorum_state(&self.disk, &self.path)
     }
 
     /// Writes `quorum-state` durably.
@@ -324,23 +319,18 @@ impl MetadataLog {
         if let Some(latest) = replayed.facts.snapshots.iter().map(|snapshot| snapshot.id).max() {
             self.read_snapshot(latest, &mut replayed)?;
         }
-        self.check_start(&replayed)?;
+        check_start(&self.path, replayed.facts.start_offset, replayed.snapshot_end)?;
         self.read_log(&mut replayed)?;
+        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them without
+        // appending them, so a log that does not start with bootstrap records still needs them.
+        let is_bootstrap = |record: &MetadataRecord| {
+            matches!(record, MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_))
+        };
+        if replayed.snapshot_end == 0 && replayed.records.first().is_none_or(|(_, record)| is_bootstrap(record)) {
+            replayed.snapshot.clear();
+        }
         self.read_identity(&mut replayed)?;
         Ok(replayed)
-    }
-
-    /// What lies before the log's start must be in the snapshot. Without it topics would be missing, and their records would go.
-    fn check_start(&self, replayed: &Replayed) -> Result<(), String> {
-        let (start, known) = (replayed.facts.start_offset, replayed.snapshot_end);
-        if start <= known {
-            return Ok(());
-        }
-        Err(format!(
-            "{} starts at offset {start}, but its snapshots end at {known}: a .checkpoint file is missing; restore \
-             the file or the whole directory from a backup",
-            self.path.display()
-        ))
     }
 
     fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed) -> Result<(), String> {
@@ -389,26 +379,26 @@ impl MetadataLog {
     }
 }
 
-/// Looks at the metadata log of a log directory that no process uses, and changes nothing: what would keep a node from reading it.
-pub(crate) fn inspect(disk: &Disk, directory: &Path) -> Result<(), String> {
-    let partition = TopicPartition::new(CLUSTER_METADATA, 0);
-    let path = directory.join(partition.to_string());
+pub(super) fn read_quorum_state(disk: &Disk, directory: &Path) -> Result<Option<QuorumState>, String> {
+    let path = directory.join(QUORUM_STATE_FILE);
     if !disk.exists(&path) {
+        return Ok(None);
+    }
+    let bytes = disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    QuorumState::parse(&text).map(Some).map_err(|error| format!("{} is corrupt: {error}", path.display()))
+}
+
+/// The snapshot must cover what precedes the log's start. Otherwise topics would be missing, and their logs deleted.
+pub(super) fn check_start(directory: &Path, start: Offset, known: Offset) -> Result<(), String> {
+    if start <= known {
         return Ok(());
     }
-    let unreadable = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
-    let entries = disk.list(&path).map_err(unreadable)?;
-    let names = entries.iter().filter_map(|entry| CheckpointName::parse(&entry.name));
-    let latest = names.filter(|name| name.stage == Stage::Complete).map(|name| name.id).max();
-    if let Some(latest) = latest {
-        read_checkpoint(disk, &path.join(latest.file_name()))?;
-    }
-    let from = latest.map_or(0, |latest| latest.end_offset);
-    let to = believed_to(disk, directory, &partition).map_err(unreadable)?;
-    match first_damage(disk, &path, from, to).map_err(unreadable)? {
-        Some((path, damage)) => Err(damaged_at(&path, &damage)),
-        None => Ok(()),
-    }
+    Err(format!(
+        "{} starts at offset {start}, but its snapshots end at {known}: a .checkpoint file is missing; restore \
+             the file or the whole directory from a backup",
+        directory.display()
+    ))
 }
 
 /// The metadata log is damaged: where, and what to do.
@@ -419,15 +409,15 @@ pub(crate) fn damaged(what: impl Display) -> String {
     )
 }
 
-fn damaged_at(path: &Path, damage: &Damage) -> String {
+pub(super) fn damaged_at(path: &Path, damage: &Damage) -> String {
     damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
 }
 
-fn read_checkpoint(disk: &Disk, path: &Path) -> Result<Checkpoint, String> {
+pub(super) fn read_checkpoint(disk: &Disk, path: &Path) -> Result<Checkpoint, String> {
     Checkpoint::read(disk, path).map_err(|error| error.to_string())
 }
 
-fn take_batch(batch: &Bytes, from: Offset, replayed: &mut Replayed) -> Result<(), String> {
+pub(super) fn take_batch(batch: &Bytes, from: Offset, replayed: &mut Replayed) -> Result<(), String> {
     let records = Records::new(batch).map_err(|error| error.to_string())?;
     let control = records.header().is_control();
     for record in records {
@@ -466,7 +456,7 @@ mod tests {
     use records::NoOpRecord;
     use runtime::Clock;
     use storage::LogOptions;
-    use types::Uuid;
+    use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
     use super::*;
 

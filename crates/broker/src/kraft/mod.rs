@@ -8,6 +8,7 @@
 //!
 //! The driver takes its three queues in that order, so that administrative load cannot cause an election or a fencing.
 
+pub(crate) mod bootstrap;
 pub(crate) mod checkpoint;
 mod controller;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod fetched;
 mod foreign;
 mod history;
 mod identity;
+mod inspect;
 mod liveness;
 mod log;
 mod network;
@@ -29,8 +31,9 @@ mod tagged;
 mod worker;
 
 pub(crate) use driver::{Driver, DriverParts};
+pub(crate) use inspect::inspect;
 pub(crate) use liveness::{Liveness, Presence};
-pub(crate) use log::{damaged, inspect};
+pub(crate) use log::damaged;
 pub(crate) use network::Contact;
 pub(crate) use rules::KeyTable;
 pub(crate) use tagged::Tagged;

@@ -1,22 +1,20 @@
 //! Putting a node together: its directories are read, the metadata log is replayed, and every part knows the others. It serves nobody yet.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use config::Settings;
 use metadata::ClusterImage;
-use metadata::controller::{Bootstrap, ControllerOptions};
+use metadata::controller::ControllerOptions;
 use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
-use records::MetadataRecord;
-use runtime::{Disk, Random};
+use runtime::Random;
 use storage::LogDirectories;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use types::{NO_TIMESTAMP, Uuid};
 
 use super::start::{ServerOptions, StartError};
-use super::{identity, open};
+use super::{identity, open, preflight};
 use crate::activity::RecentActivity;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
@@ -29,9 +27,8 @@ use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
 use crate::fetchers::{FetcherOptions, FetcherParts, Fetchers};
-use crate::format::{Format, controller_endpoints};
+use crate::format::controller_endpoints;
 use crate::isr::IsrManager;
-use crate::kraft::checkpoint::{BOOTSTRAP, Checkpoint};
 use crate::kraft::{Driver, DriverParts, KeyTable, Kraft, Liveness};
 use crate::live_config::LiveConfig;
 use crate::log_manager::LogManager;
@@ -68,6 +65,7 @@ pub(crate) fn assemble(
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options, &settings)?;
+    let bootstrap = preflight::check(&options.disk, &settings, &identity)?;
     let opened = open::open(&options, &settings, &identity)?;
     let (id, clock) = (settings.node_id(), options.clock.clone());
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
@@ -122,7 +120,7 @@ pub(crate) fn assemble(
             own_incarnation_id: Some(node.incarnation_id),
             ..controller_options(&node.settings, &node.cluster_id)
         },
-        bootstrap: read_bootstrap(&options.disk, &node.settings)?,
+        bootstrap,
         snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
         keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
         names_other_controllers: crate::format::names_other_controllers(&node.settings),
@@ -329,31 +327,4 @@ fn controller_options(settings: &Arc<Settings>, cluster_id: &str) -> ControllerO
         configs: Arc::new(KeyTable::new(settings.clone())),
         ..ControllerOptions::default()
     }
-}
-
-/// What formatting left for the first active controller.
-fn read_bootstrap(disk: &Disk, settings: &Settings) -> Result<Bootstrap, StartError> {
-    let path = PathBuf::from(settings.metadata_log_dir()).join(BOOTSTRAP);
-    let mut bootstrap = Format::default().bootstrap()?;
-    if !disk.exists(&path) {
-        return Ok(bootstrap);
-    }
-    let checkpoint = Checkpoint::read(disk, &path).map_err(|error| StartError::Metadata(error.to_string()))?;
-    bootstrap.features.clear();
-    for record in checkpoint.records {
-        match record {
-            MetadataRecord::FeatureLevel(feature) if feature.name == metadata::features::METADATA_VERSION => {
-                let level = feature.feature_level;
-                bootstrap.metadata_version = metadata::MetadataVersion::from_level(level).ok_or_else(|| {
-                    let path = path.display();
-                    StartError::Metadata(format!(
-                        "{path} has metadata.version {level}, which this version of Vltava does not support"
-                    ))
-                })?;
-            }
-            MetadataRecord::FeatureLevel(feature) => bootstrap.features.push((feature.name, feature.feature_level)),
-            record => bootstrap.records.push(record),
-        }
-    }
-    Ok(bootstrap)
 }

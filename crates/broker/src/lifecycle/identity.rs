@@ -119,9 +119,7 @@ fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bo
         0 => !settings.get_list("controller.quorum.bootstrap.servers").is_empty(),
         voters => voters > 1,
     };
-    let files = disk.list(&metadata.join(&name)).unwrap_or_default();
-    let lists_voters =
-        files.iter().any(|file| CheckpointName::parse(&file.name).is_some_and(|it| it.id.end_offset == 0));
+    let lists_voters = crate::kraft::bootstrap::may_list_voters(disk, metadata);
     let is_elsewhere = paths.iter().any(|path| path != metadata && disk.exists(&path.join(&name)));
     has_other_voters && !lists_voters && !is_elsewhere
 }

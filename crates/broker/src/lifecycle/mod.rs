@@ -21,6 +21,7 @@ mod log_report;
 mod membership;
 mod open;
 pub(crate) mod ports;
+mod preflight;
 mod preview;
 pub(crate) mod process;
 mod quorum_wait;

@@ -39,14 +39,16 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
             Err(error) => LogDirectory::offline(disk, path, clock, &failures.take(path, error)?),
         }));
     }
+    let is_topic_path =
+        |path: &Path| settings.is_broker() && settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
+    let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
+    // Rejects a copy of a directory before recovery sets its logs aside as duplicates.
+    storage::LogDirectories::new(for_topics.clone())?;
     let metadata_name = TopicPartition::new(CLUSTER_METADATA, 0);
     let metadata_options = Arc::new(metadata_log_options(settings));
     let mut found = load(&all, settings, &metadata_options, &mut failures)?;
     settle_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
 
-    let is_topic_path =
-        |path: &Path| settings.is_broker() && settings.log_dirs().iter().any(|dir| Path::new(dir) == path);
-    let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
     // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
     let of_topics = found.iter().filter(|(directory, _)| is_topic_path(directory.path()));
     let marks: Vec<Option<i64>> = of_topics.map(|(_, loaded)| loaded.clean_broker_epoch).collect();

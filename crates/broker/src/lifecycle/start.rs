@@ -219,13 +219,11 @@ impl Server {
         all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
     }
 
-    /// Features that the cluster has finalised and that this program does not serve yet.
+    /// Finalized feature levels that this version does not support.
     pub fn unserved_features(&self) -> Vec<String> {
-        use metadata::features::SHARE_VERSION;
-        let image = self.node.cluster.image();
-        let unserved = [SHARE_VERSION];
-        let finalised = unserved.iter().map(|&name| (name, image.feature_level(name))).filter(|(_, level)| *level > 0);
-        finalised.map(|(name, level)| format!("{name}={level}")).collect()
+        let finalized = self.node.cluster.finalized_features().into_iter();
+        let unsupported = finalized.filter(|(name, level)| !metadata::features::supported_levels(name).contains(level));
+        unsupported.map(|(name, level)| format!("{name}={level}")).collect()
     }
 
     /// Returns when the node cannot go on, with the reason.

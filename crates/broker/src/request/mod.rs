@@ -116,6 +116,11 @@ impl Context {
         self.header.request_api_version
     }
 
+    /// The API number in the request header.
+    pub(crate) fn api_code(&self) -> i16 {
+        self.header.request_api_key
+    }
+
     /// The client's name for itself; empty when it has none.
     pub(crate) fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or("")

@@ -5,7 +5,10 @@ use std::ops::RangeInclusive;
 
 use types::NodeId;
 use wire::update_features_request::FeatureUpdate as UpdatedFeature;
-use wire::{ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UpdateFeaturesRequest};
+use wire::{
+    ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest,
+};
 
 use super::collect::CollectMap;
 use super::rounds::{Call, Route, answer, controller_moves};
@@ -56,13 +59,13 @@ pub struct NodeApiVersions {
 impl NodeApiVersions {
     /// Kafka's name of an API, where this client knows it.
     pub fn api_name(api: i16) -> Option<&'static str> {
-        ApiKey::from_code(api).map(ApiKey::name)
+        ApiKey::request_name(api)
     }
 
     /// The version of an API that this client would use.
     pub fn usable(&self, api: i16) -> Option<i16> {
         let served = self.versions.get(&api)?;
-        let ours = ApiKey::from_code(api)?.stable_versions();
+        let ours = ApiKey::of_request(api)?.stable_versions();
         let version = (*served.end()).min(*ours.end());
         (version >= *served.start() && ours.contains(&version)).then_some(version)
     }
@@ -208,6 +211,19 @@ impl Admin {
         let call = Call::new(CALL, controller_moves);
         let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
             vec![((), answer(response.error_code, response.error_message.as_ref(), ()))]
+        });
+        only(CALL, outcome.await)
+    }
+
+    /// Removes the registration of a controller that left the cluster. Returns false if it was not registered.
+    /// Requires `metadata.version` 4.4-IV2.
+    pub async fn unregister_controller(&self, controller_id: NodeId) -> Result<bool, AdminError> {
+        const CALL: &str = "unregister_controller";
+        let build = |_: &[()], _| Ok(UnregisterControllerRequest { controller_id, ..Default::default() });
+        let call = Call::new(CALL, controller_moves);
+        let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| match response.error_code {
+            UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED => vec![((), Ok(false))],
+            code => vec![((), answer(code, response.error_message.as_ref(), true))],
         });
         only(CALL, outcome.await)
     }

@@ -13,7 +13,7 @@ use crate::cluster::CoordinatorKind;
 
 /// The protocol type with which brokers list streams groups.
 const PROTOCOL_TYPE: &str = "streams";
-/// The only assignor of streams groups.
+/// The only assignor of brokers that do not report one.
 const ASSIGNOR: &str = "sticky";
 
 /// A streams group.
@@ -30,6 +30,8 @@ pub struct StreamsGroupDescription {
     pub epoch: i32,
     /// The epoch of the target assignment.
     pub assignment_epoch: i32,
+    /// The task assignor.
+    pub assignor: String,
     /// The epoch of the topology.
     pub topology_epoch: i32,
     /// The parts of its topology.
@@ -160,7 +162,7 @@ impl StreamsGroupDescription {
             kind: GroupKind::Streams,
             state: self.state.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
-            assignor: ASSIGNOR.to_owned(),
+            assignor: self.assignor.clone(),
             coordinator: self.coordinator,
             members: members.collect(),
             epoch: Some(self.epoch),
@@ -209,6 +211,7 @@ fn group(group: response::Group) -> (String, Answer<StreamsGroupDescription>) {
         coordinator: None,
         epoch: group.group_epoch,
         assignment_epoch: group.assignment_epoch,
+        assignor: group.assignor_name.as_deref().unwrap_or(ASSIGNOR).to_owned(),
         topology_epoch: topology.epoch,
         subtopologies: subtopologies.collect(),
         members: members.collect(),

@@ -13,6 +13,11 @@ pub(super) async fn run(
     group: &StreamsGroupDescription,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
+    if tool.topology {
+        return Err(Failure::new(
+            "Vltava stores no topology descriptions; print Topology.describe() in the application",
+        ));
+    }
     if group.members.is_empty() {
         printed.error(format!("Streams group '{}' has no active members.", terminal::name(&group.group_id)));
     }
@@ -42,7 +47,7 @@ const MEMBER_COLUMNS: &[&str] = &[
     "ASSIGNMENTS",
 ];
 const STATE_COLUMNS: &[&str] =
-    &["GROUP", "COORDINATOR (ID)", "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"];
+    &["GROUP", "COORDINATOR (ID)", "ASSIGNOR", "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"];
 const OFFSET_COLUMNS: &[&str] =
     &["GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"];
 /// The columns that only `--verbose` shows.
@@ -94,6 +99,7 @@ async fn state(admin: &Admin, group: &StreamsGroupDescription) -> Result<Vec<Str
     Ok(vec![
         group.group_id.clone(),
         dash(node.map(|node| format!("{}:{} ({})", node.host, node.port, node.id))),
+        group.assignor.clone(),
         group.state.clone(),
         group.epoch.to_string(),
         group.assignment_epoch.to_string(),

@@ -30,6 +30,8 @@ pub enum Command {
     SetBrokenLinks(BrokenLinks),
     /// A broker will never come back.
     UnregisterBroker(NodeId),
+    /// Removes a controller's registration.
+    UnregisterController(NodeId),
     /// A controller registers.
     RegisterController(RegisterController),
     /// Topics are created.
@@ -95,6 +97,8 @@ pub enum Answer {
     FenceBroker(Result<bool, Refusal>),
     /// To `UnregisterBroker`.
     UnregisterBroker(Result<(), Refusal>),
+    /// To `UnregisterController`: whether it was registered.
+    UnregisterController(Result<bool, Refusal>),
     /// To `RegisterController`.
     RegisterController(Result<(), Refusal>),
     /// To `CreateTopics`: one entry for each of the request, in its order.
@@ -160,6 +164,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
             Answer::NoOp(Ok(()))
         }
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),
+        Command::UnregisterController(id) => Answer::UnregisterController(unregister_controller::unregister(draft, id)),
         Command::RegisterController(it) => Answer::RegisterController(register_controller::register(draft, it)),
         Command::CreateTopics(it) => Answer::CreateTopics(create_topics::create(draft, it)),
         Command::DeleteTopics(it) => Answer::DeleteTopics(delete_topics::delete(draft, it)),
@@ -199,6 +204,7 @@ impl Answer {
             Answer::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(refuse(it, why)),
             Answer::FenceBroker(it) => Answer::FenceBroker(refuse(it, why)),
             Answer::UnregisterBroker(it) => Answer::UnregisterBroker(refuse(it, why)),
+            Answer::UnregisterController(it) => Answer::UnregisterController(refuse(it, why)),
             Answer::RegisterController(it) => Answer::RegisterController(refuse(it, why)),
             Answer::CreateTopics(it) => Answer::CreateTopics(refuse_each(it, why, |entry| &mut entry.result)),
             Answer::DeleteTopics(it) => Answer::DeleteTopics(refuse_each(it, why, |entry| &mut entry.result)),

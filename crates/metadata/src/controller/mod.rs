@@ -48,6 +48,7 @@ mod register_controller;
 mod scram_credentials;
 mod soft;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 
 use std::sync::Arc;

@@ -1,13 +1,14 @@
-//! ApiVersions (18), versions 0–4: what this node serves, and the cluster's features (KIP-35, KIP-511, KIP-584).
+//! ApiVersions (18), versions 0–5: what this node serves, and the cluster's features (KIP-35, KIP-511, KIP-584).
 //!
 //! Behaviour: a version from the future is answered with a version-0 body, UNSUPPORTED_VERSION and the range of this API, so
 //! that the client can ask again. From version 3 the client names itself; a name outside Kafka's pattern is refused.
 //! Version notes: up to 3 a feature whose lowest version is 0 is left out of the supported features (KAFKA-17011).
+//! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
 //! Authorization: none, except for the probes between nodes (`probe.rs`).
 
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
-use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, Request, UnregisterControllerRequest};
 
 use crate::api::ROWS;
 use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
@@ -25,6 +26,9 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
         let error_code = ErrorCode::InvalidRequest.code();
         return ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     }
+    if let Err(code) = check_destination(&context, &request) {
+        return ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() };
+    }
     if version >= 3 {
         let clients = &context.node.metrics.software;
         context.session.introduce(clients, &request.client_software_name, &request.client_software_version);
@@ -41,6 +45,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .filter(|row| row.is_served_on(context.session.is_for_controllers()))
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .map(|row| range(row.api, row.advertised()))
+            .chain([range_of::<UnregisterControllerRequest>()])
             .collect(),
         supported_features: supported
             .filter(|feature| version >= 4 || feature.minimum > 0)
@@ -78,6 +83,26 @@ pub(crate) fn unsupported(_: &Context) -> Outcome<ApiVersionsResponse> {
 
 fn range(api: ApiKey, versions: std::ops::RangeInclusive<i16>) -> Range {
     Range { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end(), ..Range::default() }
+}
+
+/// The range of a request that has no row of its own.
+fn range_of<R: Request>() -> Range {
+    Range { api_key: R::CODE, ..range(R::API, R::VERSIONS) }
+}
+
+fn check_destination(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    match (&request.cluster_id, request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
+        // As in Kafka, only brokers check.
+        _ if context.session.is_for_controllers() => Ok(()),
+        (Some(cluster), node)
+            if cluster.as_bytes() == context.node.cluster_id.as_bytes() && node == context.node.id =>
+        {
+            Ok(())
+        }
+        _ => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 /// Kafka's pattern `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?` of client names and versions.

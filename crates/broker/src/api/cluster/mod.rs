@@ -10,4 +10,5 @@ pub(crate) mod elect_leaders;
 pub(crate) mod list_partition_reassignments;
 mod probe;
 pub(crate) mod unregister_broker;
+pub(crate) mod unregister_controller;
 pub(crate) mod update_features;

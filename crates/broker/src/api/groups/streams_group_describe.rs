@@ -1,5 +1,6 @@
-//! StreamsGroupDescribe (89), version 0: streams groups with their topology and members (KIP-1071).
+//! StreamsGroupDescribe (89), versions 0–1: streams groups with their topology and members (KIP-1071).
 //!
+//! Version 1 adds the assignor. Like Kafka without a plug-in, the broker stores no topology descriptions (KIP-1331).
 //! Authorization: Describe on each group and on all topics of its topology.
 
 use groups::{Answer, Command, StreamsGroupDescription, StreamsMemberDescription, TaskSets};
@@ -14,12 +15,17 @@ use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 use crate::request::Context;
 
+const DESCRIPTION_NOT_STORED: i8 = 1;
+
 pub(crate) async fn handle(context: Context, request: StreamsGroupDescribeRequest) -> StreamsGroupDescribeResponse {
     let named = once(&request.group_ids, |group_id| group_id.as_str());
     let mut groups = Vec::with_capacity(named.len());
     for some in named.chunks(AT_ONCE) {
         let descriptions = together(some.iter().map(|&group_id| describe(&context, group_id)).collect()).await;
         groups.extend(some.iter().zip(descriptions).map(|(&group_id, described)| match described {
+            Ok(group) if request.include_topology_description => {
+                Group { topology_description_status: DESCRIPTION_NOT_STORED, ..to_group(group_id.clone(), group) }
+            }
             Ok(group) => to_group(group_id.clone(), group),
             Err((code, error_message)) => {
                 Group { group_id: group_id.clone(), error_code: code.code(), error_message, ..Group::default() }
@@ -63,6 +69,7 @@ fn to_group(group_id: Str, group: StreamsGroupDescription) -> Group {
     Group {
         group_id,
         group_state: Str::from_static(group.state.name()),
+        assignor_name: Some(Str::from_static("sticky")),
         group_epoch: group.epoch,
         assignment_epoch: group.target_epoch,
         topology: Some(response::Topology { epoch: group.topology_epoch, subtopologies, ..Default::default() }),

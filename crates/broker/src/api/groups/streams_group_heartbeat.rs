@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat (88), version 0: a member of a streams group (KIP-1071).
+//! StreamsGroupHeartbeat (88), versions 0–1: a member of a streams group (KIP-1071).
 //!
 //! Missing repartition and changelog topics are created in the member's name before the response is sent. A failure is
 //! added to the text of the status MISSING_INTERNAL_TOPICS.
@@ -31,6 +31,10 @@ const CREATE_RETRY_MS: i32 = 1_000;
 const MAX_REASON_CHARS: usize = 1_000;
 /// The maximum number of tasks in one list of a request. No group has more.
 const MAX_REPORTED_TASKS: usize = 50_000;
+
+/// Kafka's defaults. They apply only to warm-up tasks, which are never assigned.
+const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
+const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
     let mut answer = match check(&context, &request) {
@@ -227,6 +231,8 @@ fn to_response(answer: StreamsHeartbeatAnswer) -> StreamsGroupHeartbeatResponse 
         member_id: answer.member_id,
         member_epoch: answer.member_epoch,
         heartbeat_interval_ms: answer.heartbeat_interval_ms,
+        task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
+        acceptable_recovery_lag_long: ACCEPTABLE_RECOVERY_LAG,
         status: Some(statuses.collect()),
         active_tasks: tasks.map(|tasks| list!(grouped(&tasks.active), ActiveTask { subtopology_id })),
         standby_tasks: tasks.map(|tasks| list!(grouped(&tasks.standby), StandbyTask { subtopology_id })),

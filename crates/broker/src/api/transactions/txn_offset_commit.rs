@@ -1,8 +1,9 @@
-//! TxnOffsetCommit (28), versions 0–5: offsets are committed as part of a transaction (KIP-98, KIP-447, KIP-890).
+//! TxnOffsetCommit (28), versions 0–6: offsets are committed as part of a transaction (KIP-98, KIP-447, KIP-890).
 //!
 //! Behaviour: the offsets are pending until the transaction ends. The transaction's coordinator is asked first whether the group's
 //! partition of the offsets topic is part of it. Version notes: 2+ leader epochs, and COORDINATOR_LOAD_IN_PROGRESS is
-//! understood; 3+ members; 4+ TRANSACTION_ABORTABLE; 5+ the commit adds the partition by itself.
+//! understood; 3+ members; 4+ TRANSACTION_ABORTABLE; 5+ the commit adds the partition by itself; 6+ topic ids,
+//! GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 //! Authorization: Write on the transactional id, Read on the group, Read on each topic.
 
 use std::collections::BTreeMap;
@@ -21,11 +22,13 @@ use crate::request::Context;
 
 /// Offsets carry no sequence number.
 const NO_SEQUENCE: i32 = -1;
+/// The first version with topic ids instead of names.
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// What became of the partitions, by topic and number.
 type Codes = BTreeMap<Str, BTreeMap<i32, ErrorCode>>;
 
-pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+pub(crate) async fn handle(context: Context, mut request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let transactional = Resource::transactional_id(&request.transactional_id);
     let refusal = if !context.allows(Operation::Write, transactional) {
         Some(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -38,7 +41,7 @@ pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) ->
         return respond(&context, &request, |_, _| code);
     }
     let mut refused = Codes::new();
-    let topics = commits(&context, &request, &mut refused);
+    let topics = commits(&context, &mut request, &mut refused);
     let told = match topics.is_empty() {
         true => Ok(Codes::new()),
         false => commit(&context, &request, topics).await,
@@ -53,11 +56,20 @@ pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) ->
     })
 }
 
-/// The offsets that the coordinator may have; those that it may not are noted.
-fn commits(context: &Context, request: &TxnOffsetCommitRequest, refused: &mut Codes) -> Vec<CommitTopic> {
+/// The offsets that the coordinator may have; those that it may not are noted. Fills in the names of topic ids.
+fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mut Codes) -> Vec<CommitTopic> {
     let image = context.node.cluster.image();
     let mut commits = Vec::with_capacity(request.topics.len());
-    for asked in &request.topics {
+    for asked in &mut request.topics {
+        if context.version() >= TOPIC_IDS_SINCE {
+            let Some(topic) = image.topic_by_id(asked.topic_id) else {
+                // All unknown ids keep the empty name.
+                let codes = asked.partitions.iter().map(|it| (it.partition_index, ErrorCode::UnknownTopicId));
+                refused.entry(Str::EMPTY).or_default().extend(codes);
+                continue;
+            };
+            asked.name = topic.name.clone();
+        }
         let allowed = context.allows(Operation::Read, Resource::topic(&asked.name));
         let topic = image.topic(&asked.name);
         let refused = refused.entry(asked.name.clone()).or_default();
@@ -103,7 +115,7 @@ async fn commit(
         member_id: request.member_id.clone(),
         instance_id: request.group_instance_id.clone(),
         retention_ms: None,
-        reports_missing_group: false,
+        reports_missing_group: context.version() >= TOPIC_IDS_SINCE,
         transaction: Some(groups::Producer { id: producer.id, epoch: producer.epoch }),
         topics,
     });
@@ -170,7 +182,12 @@ fn respond(
             error_code: told(code(&topic.name, partition.partition_index)).code(),
             ..Partition::default()
         });
-        Topic { partitions: partitions.collect(), name: topic.name.clone(), ..Topic::default() }
+        Topic {
+            partitions: partitions.collect(),
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            ..Topic::default()
+        }
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use clap::Args;
 use health::checks::no_redundancy;
 use metadata::MetadataVersion;
-use metadata::features::{Feature, METADATA_VERSION, SHARE_VERSION};
+use metadata::features::{Feature, METADATA_VERSION};
 use terminal::exit::Failure;
 use types::{ErrorCode, NodeId};
-use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs, GroupFilter, GroupKind, GroupListing};
+use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs};
 
 use super::findings::{CheckFlags, Finding, Outcome, Verdict, some_of};
 use super::snapshot::{Parts, REMOTE_STORAGE, Snapshot, read_snapshot};
@@ -46,7 +46,7 @@ async fn examine(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     }
     match admin.is_for_controllers() {
         true => findings.extend(examine_controllers(admin).await?),
-        false => findings.extend(examine_brokers(admin, &levels).await?),
+        false => findings.extend(examine_brokers(admin).await?),
     }
     Ok(findings)
 }
@@ -63,19 +63,14 @@ async fn examine_controllers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     Ok(settings::findings(nodes.iter().map(|(id, entries)| (*id, entries.as_slice()))))
 }
 
-async fn examine_brokers(admin: &Admin, levels: &BTreeMap<String, i16>) -> Result<Vec<Finding>, Failure> {
+async fn examine_brokers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let snapshot = read_snapshot(admin, Parts { broker_configs: true, ..Parts::default() }).await?;
-    let listed = admin.list_groups(&GroupFilter::default()).await?;
-    if let Some((id, error)) = listed.failed.into_iter().next() {
-        return Err(Failure::from(error).about(format!("cannot list the groups of broker {id}")));
-    }
     let voters: Vec<NodeId> = admin.describe_quorum().await?.voters.iter().map(|voter| voter.id).collect();
     let subscriptions = match admin.list_config_resources([ConfigResourceKind::ClientMetrics]).await {
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Vec::new(),
         listed => listed?,
     };
     let mut findings = settings::findings(snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())));
-    findings.extend(groups(&listed.found, levels));
     findings.extend(tiered_topics(&snapshot));
     findings.extend(client_metrics(&subscriptions));
     findings.extend(unchecked_nodes(&snapshot, &voters));
@@ -100,23 +95,6 @@ fn feature(name: &str, level: i16) -> Option<Finding> {
     (level > maximum).then(|| finding.cause(format!("Vltava supports it up to level {maximum}")).remedy(remedy))
 }
 
-fn groups(listed: &[GroupListing], levels: &BTreeMap<String, i16>) -> Vec<Finding> {
-    const CHECK: &str = "share-groups";
-    let mut ids: Vec<&String> = listed.iter().filter(|it| it.kind == GroupKind::Share).map(|it| &it.group_id).collect();
-    ids.sort();
-    let finding = if !ids.is_empty() {
-        Finding::error(CHECK, format!("share groups exist: {}", some_of(&ids))).remedy(
-            "move the applications to consumer groups, then delete the groups with `kafka-share-groups.sh --delete`",
-        )
-    } else if levels.get(SHARE_VERSION).is_some_and(|level| *level > 0) {
-        Finding::warning(CHECK, format!("{SHARE_VERSION} is enabled, but no share group exists"))
-            .remedy(format!("create none, or prevent them with `kafka-features.sh disable --feature {SHARE_VERSION}`"))
-    } else {
-        return Vec::new();
-    };
-    vec![finding.cause("Vltava does not support share groups, so their clients would fail")]
-}
-
 fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
     let is_tiered = |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|it| it == "true");
     let topics: Vec<&String> = snapshot.topic_configs.iter().filter(|it| is_tiered(it.1)).map(|it| it.0).collect();
@@ -132,8 +110,8 @@ fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
 fn client_metrics(subscriptions: &[ConfigResource]) -> Option<Finding> {
     let names: Vec<&String> = subscriptions.iter().map(|it| &it.name).collect();
     let finding = Finding::warning("client-metrics", format!("client metrics are subscribed: {}", some_of(&names)))
-        .cause("Vltava does not collect metrics from clients (KIP-714); the clients keep working")
-        .remedy("export these metrics from the applications");
+        .cause("Vltava exports them in Prometheus format, and runs no reporter plug-in")
+        .remedy("scrape vltava.metrics.listener of each broker");
     (!names.is_empty()).then_some(finding)
 }
 
@@ -169,25 +147,6 @@ mod tests {
         for (name, level) in [(METADATA_VERSION, 7), (METADATA_VERSION, newest), ("kraft.version", 1), ("new", 0)] {
             assert_eq!(feature(name, level), None);
         }
-    }
-
-    #[test]
-    fn an_existing_group_is_an_error_and_an_unused_feature_a_warning() {
-        let group = |id: &str, kind| GroupListing {
-            group_id: id.to_owned(),
-            protocol_type: String::new(),
-            state: "Empty".to_owned(),
-            kind,
-        };
-        let found = |listed: &[GroupListing]| -> Vec<_> {
-            let findings = groups(listed, &[(SHARE_VERSION.to_owned(), 1)].into());
-            findings.into_iter().map(|it| (it.severity, it.problem)).collect()
-        };
-        let listed =
-            [group("queue", GroupKind::Share), group("readers", GroupKind::Consumer), group("app", GroupKind::Streams)];
-        assert_eq!(found(&listed), [(Severity::Error, "share groups exist: queue".to_owned())]);
-        let unused = "share.version is enabled, but no share group exists";
-        assert_eq!(found(&listed[1..]), [(Severity::Warning, unused.to_owned())]);
     }
 
     #[test]

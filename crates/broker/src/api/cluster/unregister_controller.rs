@@ -1,0 +1,28 @@
+//! UnregisterController (94), version 0: removes the registration of a controller that left the cluster.
+//! Authorization: Alter on the cluster.
+
+use metadata::{Answer, Command};
+use security::{Operation, Resource};
+use types::ErrorCode;
+use wire::{UnregisterControllerRequest, UnregisterControllerResponse};
+
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: UnregisterControllerRequest) -> UnregisterControllerResponse {
+    let id = request.controller_id;
+    let (error_code, error_message) = if !context.allows(Operation::Alter, Resource::CLUSTER) {
+        (ErrorCode::ClusterAuthorizationFailed.code(), None)
+    } else {
+        match context.ask_controller(Command::UnregisterController(id)).await {
+            Ok(Answer::UnregisterController(Ok(true))) => (ErrorCode::None.code(), None),
+            Ok(Answer::UnregisterController(Ok(false))) => {
+                let message = format!("Controller {id} is not registered.");
+                (UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED, Some(message.into()))
+            }
+            Ok(Answer::UnregisterController(Err(refusal))) => (refusal.code.code(), Some(refusal.message)),
+            Ok(_) => (ErrorCode::UnknownServerError.code(), None),
+            Err(code) => (code.code(), None),
+        }
+    };
+    UnregisterControllerResponse { error_code, error_message, ..Default::default() }
+}

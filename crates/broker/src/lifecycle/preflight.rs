@@ -1,0 +1,30 @@
+//! The checks that precede the first write of a start, so that a node that rejects a directory leaves it unchanged.
+
+use std::path::Path;
+
+use config::Settings;
+use metadata::controller::Bootstrap;
+use runtime::Disk;
+use storage::{DirectoryError, LogDirectory};
+
+use super::StartError;
+use super::identity::Identity;
+use crate::kraft;
+
+/// Checks the owner of every directory and the metadata log. Returns the bootstrap records.
+pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Result<Bootstrap, StartError> {
+    for path in &identity.paths {
+        // The node may start without a failed directory.
+        if let Err(error) = LogDirectory::check_owner(disk, path, &identity.cluster_id, settings.node_id())
+            && !error.is_failure()
+        {
+            return Err(error.into());
+        }
+    }
+    let metadata = Path::new(settings.metadata_log_dir());
+    kraft::inspect(disk, metadata).map_err(|reason| match LogDirectory::inspect(disk, metadata, settings.node_id()) {
+        // Another process was writing the files.
+        Err(error @ DirectoryError::Locked(_)) => error.into(),
+        _ => StartError::Metadata(reason),
+    })
+}
