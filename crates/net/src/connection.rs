@@ -21,6 +21,7 @@ use crate::pipeline::Pipeline;
 use crate::transport::Transport;
 use crate::turn::Turn;
 use crate::unsent::Unsent;
+use crate::wake_filter::WakeFilter;
 use crate::{Admission, Answer, Segment, Service};
 
 /// As [`Bounds::outbox`], for a peer that has not shown who it is, and for everybody while the node has no memory left for answers.
@@ -119,13 +120,14 @@ impl<'h, S: Service> Connection<'h, S> {
     ///
     /// After `stop` no further request is read, after `cut` none is waited for.
     pub(crate) async fn serve(mut self, stop: CancellationToken, cut: CancellationToken) -> End {
-        let mut stopping = Box::pin(stop.cancelled_owned());
-        let mut cutting = pin!(cut.cancelled());
+        let stopping = pin!(stop.cancelled());
+        let cutting = pin!(cut.cancelled());
+        let (mut stopping, mut cutting) = (WakeFilter::new(stopping), WakeFilter::new(cutting));
         let end = poll_fn(|context| {
-            if cutting.as_mut().poll(context).is_ready() {
+            if cutting.is_ready(context) {
                 return Poll::Ready(End::Stopping);
             }
-            if self.ending.is_none() && stopping.as_mut().poll(context).is_ready() {
+            if self.ending.is_none() && stopping.is_ready(context) {
                 self.ending = Some(End::Stopping);
                 self.service.stopping(&self.session);
             }
@@ -193,6 +195,8 @@ impl<'h, S: Service> Connection<'h, S> {
                         return Poll::Ready(End::Peer);
                     }
                 }
+                // Nothing has changed since the start of this round.
+                Poll::Pending if self.stream.plain().is_some() && !self.frames.is_partial() => return Poll::Pending,
                 Poll::Pending => {
                     self.collect_answers();
                     if let Poll::Ready(Err(error)) = self.poll_send(context) {
@@ -208,6 +212,9 @@ impl<'h, S: Service> Connection<'h, S> {
     /// Sends what the socket takes.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let before = self.outbox.bytes();
+        if before == 0 {
+            return self.stream.poll_flush(context);
+        }
         let sent = self.outbox.poll_send(&mut self.stream, context);
         let left = self.outbox.bytes();
         if left < before {
@@ -229,7 +236,7 @@ impl<'h, S: Service> Connection<'h, S> {
             return false;
         }
         let (pipeline, outbox) = match self.admitted_by {
-            None if self.bounds.answers.used() < self.bounds.answers.limit() => {
+            None if !self.bounds.answers.is_above(self.bounds.answers.limit().saturating_sub(1)) => {
                 (self.bounds.pipeline, self.bounds.outbox)
             }
             _ => (1, NARROW_OUTBOX_LIMIT),
@@ -281,8 +288,7 @@ impl<'h, S: Service> Connection<'h, S> {
             return Poll::Ready(Ok(()));
         }
         std::task::ready!(self.stream.poll_read_ready(context))?;
-        let buffer = self.frames.read_buffer();
-        let read = match self.stream.poll_read(context, buffer) {
+        let read = match self.frames.read_with(|buffer| self.stream.poll_read(context, buffer)) {
             Poll::Ready(Ok(read)) => read,
             Poll::Ready(Err(error)) => return Poll::Ready(Err(End::Io(error))),
             Poll::Pending => {
@@ -294,7 +300,6 @@ impl<'h, S: Service> Connection<'h, S> {
             return Poll::Ready(Err(End::Peer));
         }
         self.last_heard = Instant::now();
-        self.frames.note_read(read);
         turn.note_read(read);
         self.service.received(read);
         let started = self.start_requests(context)?;

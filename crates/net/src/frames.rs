@@ -8,6 +8,10 @@
 //!
 //! Who sends more at once than the first buffer holds gets one of twice its size, as long as the budget has room for it: five
 //! requests of 16 KiB, the usual depth of a producer, then take one read, one write to the log and one answer.
+//!
+//! Small requests are read into a buffer of the thread and copied out, so they allocate only their own size.
+
+use std::cell::RefCell;
 
 use bytes::{Buf, Bytes, BytesMut};
 use runtime::{Budget, Permit};
@@ -21,6 +25,21 @@ const PREFIX: usize = 4;
 /// A frame up to this size is not counted: it lies in the first buffer, and as many as a connection may have in work at once take no
 /// more than that.
 const UNCOUNTED: usize = 1024;
+
+/// Whole frames up to this size together are copied out of the thread's buffer.
+const SMALL_READ: usize = 16 * 1024;
+
+thread_local! {
+    static SCRATCH: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(FIRST_BUFFER));
+}
+
+fn are_whole_frames(mut bytes: &[u8]) -> bool {
+    while let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX>() {
+        let Some(rest) = rest.get(u32::from_be_bytes(*prefix) as usize..) else { return false };
+        bytes = rest;
+    }
+    bytes.is_empty()
+}
 
 /// Why the stream cannot be cut further.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,8 +116,34 @@ impl Frames {
         &self.budget
     }
 
+    /// Lets `read` append to a buffer, within its capacity.
+    pub(crate) fn read_with<T>(&mut self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
+        let before = self.buffer.len();
+        let result = if self.block > 0 || self.hint > 0 || self.burst > SMALL_READ {
+            read(self.read_buffer())
+        } else {
+            SCRATCH.with_borrow_mut(|scratch| {
+                scratch.clear();
+                let result = read(scratch);
+                if scratch.len() > SMALL_READ || !are_whole_frames(scratch) {
+                    self.buffer = std::mem::replace(scratch, BytesMut::with_capacity(FIRST_BUFFER));
+                } else if !scratch.is_empty() {
+                    // One byte more, because a full buffer means that the client has sent a burst.
+                    self.buffer = BytesMut::with_capacity(scratch.len() + 1);
+                    self.buffer.extend_from_slice(scratch);
+                }
+                self.block = self.buffer.capacity();
+                result
+            })
+        };
+        if self.buffer.len() > before {
+            self.note_read(self.buffer.len() - before);
+        }
+        result
+    }
+
     /// The buffer to read into; has room for at least one byte.
-    pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
+    fn read_buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() == self.buffer.len() {
             let room = self.room();
             // With the right to it: else every sender of large frames would hold one before he waits for the budget.
@@ -123,7 +168,7 @@ impl Frames {
     }
 
     /// So many bytes have been read into the buffer.
-    pub(crate) fn note_read(&mut self, read: usize) {
+    fn note_read(&mut self, read: usize) {
         let is_full = self.buffer.len() == self.buffer.capacity();
         let came = if is_full { 2 * FIRST_BUFFER } else { read };
         self.burst = came.max(self.burst - self.burst / 8);
@@ -249,6 +294,23 @@ mod tests {
         match frames.cut().expect("valid") {
             Cut::Frame(frame) => Some(frame),
             _ => None,
+        }
+    }
+
+    #[test]
+    fn small_requests_take_only_their_own_size_and_survive_any_split() {
+        let sent = b"\0\0\0\x03one\0\0\0\x05three";
+        for split in 0..sent.len() {
+            let (mut frames, mut received) = (Frames::new(100, Budget::new(1 << 20)), Vec::new());
+            for part in [&sent[..split], &sent[split..]] {
+                frames.read_with(|buffer| buffer.extend_from_slice(part));
+                assert_eq!(frames.memory() <= sent.len() + 1, matches!(split, 0 | 7), "{split}");
+                while let Ok(Cut::Frame(frame)) = frames.cut() {
+                    received.push(frame);
+                }
+                frames.rest();
+            }
+            assert_eq!(received, ["one", "three"]);
         }
     }
 

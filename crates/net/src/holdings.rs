@@ -13,10 +13,11 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use runtime::per_thread::{PerThread, shard_count};
 use tokio_util::sync::CancellationToken;
 
 /// Memory is counted in such steps, and given back two at a time: an ordinary request changes nothing that connections share.
@@ -29,7 +30,11 @@ pub struct Holdings(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     limit: usize,
-    held: AtomicUsize,
+    /// The total, without the threads' pending changes.
+    held: AtomicIsize,
+    /// A thread adds its changes to `held` only beyond `max_pending`. Together they are at most a quarter of the limit.
+    pending: PerThread<AtomicIsize>,
+    max_pending: usize,
     /// How many were told to leave and are still there.
     leaving: AtomicUsize,
     evictions: AtomicU64,
@@ -67,18 +72,32 @@ pub(crate) struct Holding {
 impl Holdings {
     /// Connections may hold so many bytes together.
     pub fn new(limit: usize) -> Holdings {
-        let (held, leaving, evictions, strangers) = Default::default();
-        Holdings(Arc::new(Shared { limit, held, leaving, evictions, strangers, holders: Mutex::default() }))
+        let (held, pending, leaving, evictions, strangers, holders) = Default::default();
+        let max_pending = limit / 4 / shard_count();
+        Holdings(Arc::new(Shared { limit, held, pending, max_pending, leaving, evictions, strangers, holders }))
     }
 
     /// Bytes held now.
     pub fn used(&self) -> usize {
-        self.0.held.load(Ordering::SeqCst)
+        let counts = std::iter::once(&self.0.held).chain(self.0.pending.iter());
+        usize::try_from(counts.map(|count| count.load(Ordering::SeqCst)).sum::<isize>()).unwrap_or(0)
+    }
+
+    fn is_over_limit(&self) -> bool {
+        let held = usize::try_from(self.0.held.load(Ordering::SeqCst)).unwrap_or(0);
+        held > self.0.limit - self.0.limit / 4 && self.used() > self.0.limit
+    }
+
+    fn add(&self, change: isize) {
+        let pending = self.0.pending.get_or(AtomicIsize::default);
+        if (pending.fetch_add(change, Ordering::SeqCst) + change).unsigned_abs() > self.0.max_pending {
+            self.0.held.fetch_add(pending.swap(0, Ordering::SeqCst), Ordering::SeqCst);
+        }
     }
 
     /// Is too much held, by some who are about to leave? They are woken already, and only need their turn.
     pub fn is_crowded(&self) -> bool {
-        self.0.leaving.load(Ordering::Relaxed) > 0 && self.used() > self.0.limit
+        self.0.leaving.load(Ordering::Relaxed) > 0 && self.is_over_limit()
     }
 
     /// How many connections were closed for their memory.
@@ -103,7 +122,7 @@ impl Holdings {
     /// Tells so many to leave that an eighth is free afterwards, since choosing them looks at everybody. One round at a time: the last to leave
     /// looks again.
     fn make_room(&self) {
-        let is_due = || self.used() > self.0.limit && self.0.leaving.load(Ordering::SeqCst) == 0;
+        let is_due = || self.is_over_limit() && self.0.leaving.load(Ordering::SeqCst) == 0;
         if !is_due() {
             return;
         }
@@ -200,7 +219,7 @@ impl Holding {
         }
         let bytes = bytes.next_multiple_of(STEP);
         self.own.bytes.store(bytes, Ordering::Relaxed);
-        self.all.0.held.fetch_add(bytes.wrapping_sub(counted), Ordering::SeqCst);
+        self.all.add(bytes.wrapping_sub(counted).cast_signed());
         self.all.make_room();
     }
 
@@ -232,7 +251,7 @@ impl Drop for Holding {
         let shared = &self.all.0;
         shared.strangers.fetch_sub(usize::from(!self.own.is_known.load(Ordering::Relaxed)), Ordering::SeqCst);
         let mut holders = shared.holders.lock();
-        shared.held.fetch_sub(self.own.bytes.load(Ordering::Relaxed), Ordering::SeqCst);
+        self.all.add(-self.own.bytes.load(Ordering::Relaxed).cast_signed());
         if holders.remove(&self.id).is_none() {
             shared.leaving.fetch_sub(1, Ordering::SeqCst);
         }
@@ -258,6 +277,16 @@ mod tests {
         }
         holding.set(steps * STEP);
         holding
+    }
+
+    #[test]
+    fn ordinary_requests_do_not_write_the_shared_total() {
+        let all = Holdings::new(1 << 30);
+        let holding = holder(&all, 1, 2, true);
+        for steps in [40, 2, 200, 2] {
+            holding.set(steps * STEP);
+            assert_eq!((all.used(), all.0.held.load(Ordering::SeqCst)), (steps * STEP, 0));
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use observe::Seldom;
-use runtime::{Budget, Descriptors, Port, socket};
+use runtime::{Budget, BufferedReads, Descriptors, Port, socket};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -247,7 +247,7 @@ async fn encrypted(
     stops: &Stops,
 ) -> Result<Encrypted, End> {
     let Some(config) = tls else { return Ok((Transport::Plain(stream), None)) };
-    let handshake = tokio::time::timeout(patience, TlsAcceptor::from(config).accept(stream));
+    let handshake = tokio::time::timeout(patience, TlsAcceptor::from(config).accept(BufferedReads::new(stream)));
     let done = tokio::select! {
         biased;
         () = stops.stop.cancelled() => return Err(End::Stopping),
@@ -257,7 +257,8 @@ async fn encrypted(
     match done {
         Err(_) => Err(End::Unknown),
         Ok(Err(error)) => Err(End::Handshake(error)),
-        Ok(Ok(stream)) => {
+        Ok(Ok(mut stream)) => {
+            stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.and_then(|chain| chain.first()).map(|own| Bytes::copy_from_slice(own));
             Ok((Transport::Tls(Box::new(stream)), certificate))

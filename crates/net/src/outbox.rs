@@ -1,43 +1,129 @@
-//! What waits to be sent on a connection: bytes leave in vectored writes, file slices by `sendfile` or, through TLS, as bytes.
+//! What waits to be sent on a connection.
+//!
+//! Bytes and small file slices are gathered into one vectored write. Large slices leave by `sendfile`, or with TLS in
+//! parts. File data passes through a buffer of the thread, and what the socket does not take is read again later.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Buf;
 use runtime::{FileSlice, socket};
 use tokio::task::JoinHandle;
 
 use crate::Segment;
 use crate::read_ahead::ReadAhead;
-use crate::transport::{Transport, poll_send_slice};
+use crate::transport::{Transport, poll_write_with};
 
-/// Pieces in one vectored write.
-const MAX_PIECES: usize = 64;
+/// Pieces in one vectored write (`IOV_MAX`).
+const MAX_PIECES: usize = 1024;
+/// An empty outbox keeps capacity for this many segments.
+const KEPT_SEGMENTS: usize = 16;
 /// Bytes of a file sent per system call: other connections get their turn in between.
 const MAX_SLICE: u32 = 4 * 1024 * 1024;
-/// Bytes of a file that are read at once to be encrypted: four records of TLS, which with their heads and tags still fit the 64 KiB that the
+/// Bytes that are encrypted at once: four TLS records, which with their headers and tags still fit the 64 KiB that the
 /// kernel sends as one piece.
-const MAX_COPY: u32 = 63 * 1024;
+const MAX_TLS_WRITE: usize = 63 * 1024;
+/// A slice up to this size is copied in plaintext too. That takes one system call, and `sendfile` takes three with the
+/// cache check and the header.
+const MAX_COPIED_SLICE: u32 = 32 * 1024;
+/// File data in one write.
+const SCRATCH_BYTES: usize = 256 * 1024;
+/// File data starts in the middle of a page. rustls copies it to five bytes past a page boundary, and AMD's Zen 3 is
+/// twenty times slower when a copy's target is a few bytes further into its page than its source.
+const SCRATCH_START: usize = 2048;
+
+thread_local! {
+    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 #[derive(Default)]
 pub(crate) struct Outbox {
     segments: VecDeque<Segment>,
     bytes: usize,
-    /// Of these, those in memory; the others are in files.
+    /// The length of the segments that are in memory. Each is freed as a whole.
     memory: usize,
-    /// What is out of the bytes at the front: they are freed as a whole.
-    begun: usize,
-    /// Bytes that were ever taken from here.
-    taken: u64,
-    /// Bytes of the file slice at the front that are out already.
-    sent: u32,
-    /// The slice at the front is known to be in memory.
-    warm: bool,
-    /// A slice that is being brought into memory on a thread that may wait for the disk.
+    /// The number of file slices among the segments.
+    slices: usize,
+    cursor: Cursor,
+    /// Loads the slice at the front on a thread that may wait for the disk.
     warming: Option<JoinHandle<io::Result<()>>>,
+}
+
+/// How far sending has come. Positions count all bytes of the connection.
+#[derive(Default)]
+struct Cursor {
+    /// The position of the next byte to send.
+    taken: u64,
+    /// Bytes of the front segment that are sent.
+    sent: usize,
+    /// The end of the last slice that is known to be in the page cache.
+    warm_end: u64,
+    /// The end of the last slice that the read-ahead has seen.
+    followed_end: u64,
     read_ahead: ReadAhead,
+}
+
+/// What follows the gathered pieces.
+enum Next<'s> {
+    /// Nothing, or more than one write holds.
+    Other,
+    /// A cached slice for `sendfile`.
+    Sendfile(&'s FileSlice),
+    /// A slice that must be loaded first.
+    Cold(&'s FileSlice),
+}
+
+impl Cursor {
+    /// The pieces of the next write.
+    fn gather<'s>(
+        &mut self,
+        segments: &'s VecDeque<Segment>,
+        is_tls: bool,
+        mut scratch: &'s mut [u8],
+    ) -> io::Result<(Vec<IoSlice<'s>>, Next<'s>)> {
+        let mut pieces = Vec::with_capacity(segments.len().min(MAX_PIECES));
+        let (mut skip, mut end) = (self.sent, self.taken);
+        let mut capacity = if is_tls { MAX_TLS_WRITE } else { MAX_SLICE as usize };
+        for segment in segments.iter().take(MAX_PIECES) {
+            let unsent = segment.length() - skip;
+            let length = unsent.min(capacity);
+            end += unsent as u64;
+            let piece: &[u8] = match segment {
+                Segment::Bytes(bytes) | Segment::File(FileSlice { bytes: Some(bytes), .. }) => &bytes[skip..][..length],
+                Segment::File(slice) => {
+                    if self.followed_end < end {
+                        self.followed_end = end;
+                        self.read_ahead.follow(slice);
+                    }
+                    let is_warm = self.warm_end == end;
+                    if !is_tls && slice.length > MAX_COPIED_SLICE {
+                        if !is_warm && !socket::is_cached(slice) {
+                            return Ok((pieces, Next::Cold(slice)));
+                        }
+                        self.warm_end = end;
+                        return Ok((pieces, Next::Sendfile(slice)));
+                    }
+                    let Some(part) = scratch.split_off_mut(..length) else { break };
+                    let position = slice.position + skip as u64;
+                    if is_warm {
+                        slice.file.read_exact_at(part, position)?;
+                    } else if !slice.file.read_exact_if_cached_at(part, position).unwrap_or(false) {
+                        // An error occurs again once the earlier responses are sent and the slice is loaded.
+                        return Ok((pieces, Next::Cold(slice)));
+                    }
+                    part
+                }
+            };
+            pieces.push(IoSlice::new(piece));
+            (skip, capacity) = (0, capacity - length);
+            if capacity == 0 {
+                break;
+            }
+        }
+        Ok((pieces, Next::Other))
+    }
 }
 
 impl Outbox {
@@ -46,6 +132,7 @@ impl Outbox {
         if length > 0 {
             self.bytes += length;
             self.memory += segment.in_memory();
+            self.slices += usize::from(matches!(segment, Segment::File(_)));
             self.segments.push_back(segment);
         }
     }
@@ -57,121 +144,80 @@ impl Outbox {
 
     /// Bytes of memory that wait.
     pub(crate) fn memory(&self) -> usize {
-        self.memory + self.begun + self.segments.len() * size_of::<Segment>()
+        self.memory + self.segments.len() * size_of::<Segment>()
     }
 
     /// Bytes that the other side has taken so far.
     pub(crate) fn taken(&self) -> u64 {
-        self.taken
+        self.cursor.taken
     }
 
     /// Sends until everything is out (`Ready(Ok(()))`) or the socket takes no more (`Pending`).
     pub(crate) fn poll_send(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        loop {
-            match self.segments.front() {
-                None => {
-                    self.segments.shrink_to(MAX_PIECES / 4);
-                    return stream.poll_flush(context);
-                }
-                Some(Segment::Bytes(_)) => ready!(self.poll_send_bytes(stream, context))?,
-                Some(Segment::File(slice)) => {
-                    let slice = slice.clone();
-                    ready!(self.poll_send_file(&slice, stream, context))?;
-                }
+        while let Some(front) = self.segments.front() {
+            if let Some(warming) = &mut self.warming {
+                let done = ready!(Pin::new(warming).poll(context));
+                self.warming = None;
+                done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled")))?;
+                self.cursor.warm_end = self.cursor.taken + (front.length() - self.cursor.sent) as u64;
             }
+            let written = ready!(match front {
+                Segment::Bytes(bytes) if self.segments.len() == 1 => {
+                    stream.poll_write(context, &[IoSlice::new(&bytes[self.cursor.sent..])])
+                }
+                _ if self.slices == 0 => self.poll_write(stream, &mut [], context),
+                _ => SCRATCH.with_borrow_mut(|scratch| {
+                    scratch.resize(SCRATCH_BYTES, 0);
+                    self.poll_write(stream, &mut scratch[SCRATCH_START..], context)
+                }),
+            })?;
+            if written == 0 && self.warming.is_none() {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.advance(written);
         }
+        self.segments.shrink_to(KEPT_SEGMENTS);
+        stream.poll_flush(context)
     }
 
-    fn poll_send_bytes(&mut self, stream: &mut Transport, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut pieces = [IoSlice::new(&[]); MAX_PIECES];
-        let mut count = 0;
-        for segment in self.segments.iter().take(MAX_PIECES) {
-            let Segment::Bytes(bytes) = segment else { break };
-            pieces[count] = IoSlice::new(bytes);
-            count += 1;
-        }
-        let written = ready!(stream.poll_write(context, &pieces[..count]))?;
-        if written == 0 {
-            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-        }
-        self.bytes -= written;
-        self.memory -= written;
-        self.taken += written as u64;
-        let mut left = written;
-        while left > 0 {
-            let Some(Segment::Bytes(bytes)) = self.segments.front_mut() else { break };
-            let done = left.min(bytes.len());
-            left -= done;
-            if done == bytes.len() {
-                self.segments.pop_front();
-                self.begun = 0;
-            } else {
-                bytes.advance(done);
-                self.begun += done;
-            }
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_send_file(
+    /// Writes once, or starts to load the slice at the front.
+    fn poll_write(
         &mut self,
-        slice: &FileSlice,
         stream: &mut Transport,
+        scratch: &mut [u8],
         context: &mut Context<'_>,
-    ) -> Poll<io::Result<()>> {
-        ready!(self.poll_warm(slice, context))?;
-        match stream.plain() {
-            Some(socket) => {
-                let end = slice.length.min(self.sent.saturating_add(MAX_SLICE));
-                let part = FileSlice { length: end, bytes: None, ..slice.clone() };
-                let sent = ready!(poll_send_slice(socket, context, &part, self.sent))?;
-                self.sent += sent as u32;
-                self.bytes -= sent;
-                self.taken += sent as u64;
+    ) -> Poll<io::Result<usize>> {
+        ready!(stream.poll_write_ready(context))?;
+        let (pieces, next) = self.cursor.gather(&self.segments, stream.plain().is_none(), scratch)?;
+        match (next, stream.plain()) {
+            (Next::Cold(slice), _) if pieces.is_empty() => {
+                let cold = slice.clone();
+                self.warming = Some(tokio::task::spawn_blocking(move || socket::read_ahead(&cold)));
+                Poll::Ready(Ok(0))
             }
-            None => {
-                // The piece that was read goes before the rest of the slice. Its bytes were counted with the slice.
-                let piece = slice.read_part(self.sent, MAX_COPY)?;
-                self.sent += piece.len() as u32;
-                self.memory += piece.len();
-                let is_last = self.sent == slice.length;
-                if is_last {
-                    self.finish_slice();
-                }
-                self.segments.push_front(Segment::Bytes(piece));
-                return Poll::Ready(Ok(()));
+            (Next::Sendfile(slice), Some(plain)) if pieces.is_empty() => {
+                let sent = self.cursor.sent as u32;
+                let part = FileSlice { length: slice.length.min(sent.saturating_add(MAX_SLICE)), ..slice.clone() };
+                poll_write_with(plain, context, || socket::try_send_slice(plain, &part, sent))
             }
+            (Next::Sendfile(_), Some(plain)) => {
+                poll_write_with(plain, context, || socket::try_send_more(plain, &pieces))
+            }
+            _ => stream.poll_write(context, &pieces),
         }
-        if self.sent == slice.length {
-            self.finish_slice();
-        }
-        Poll::Ready(Ok(()))
     }
 
-    fn finish_slice(&mut self) {
-        self.segments.pop_front();
-        self.sent = 0;
-        self.warm = false;
-    }
-
-    /// Ready when sending the slice will not wait for the disk.
-    fn poll_warm(&mut self, slice: &FileSlice, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.warm {
-            return Poll::Ready(Ok(()));
+    fn advance(&mut self, written: usize) {
+        self.bytes -= written;
+        self.cursor.taken += written as u64;
+        self.cursor.sent += written;
+        while let Some(segment) = self.segments.pop_front_if(|front| front.length() <= self.cursor.sent) {
+            self.cursor.sent -= segment.length();
+            self.memory -= segment.in_memory();
+            self.slices -= usize::from(matches!(segment, Segment::File(_)));
         }
-        if let Some(warming) = &mut self.warming {
-            let done = ready!(Pin::new(warming).poll(context));
-            self.warming = None;
-            self.warm = true;
-            return Poll::Ready(done.unwrap_or_else(|_| Err(io::Error::other("the read-ahead was cancelled"))));
-        }
-        self.read_ahead.follow(slice);
-        if socket::is_cached(slice) {
-            self.warm = true;
-            return Poll::Ready(Ok(()));
-        }
-        let cold = slice.clone();
-        self.warming = Some(tokio::task::spawn_blocking(move || socket::read_ahead(&cold)));
-        self.poll_warm(slice, context)
     }
 }
+
+#[cfg(test)]
+mod tests;

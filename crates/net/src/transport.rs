@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use runtime::{FileSlice, socket};
+use runtime::BufferedReads;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -28,24 +28,29 @@ pub(crate) enum Transport {
     /// In the clear.
     Plain(TcpStream),
     /// Through TLS.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<Tls>),
 }
+
+type Tls = TlsStream<BufferedReads<TcpStream>>;
 
 impl Transport {
     /// About how much memory the connection takes without its requests and answers.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Transport::Plain(_) => IDLE_BYTES,
-            Transport::Tls(stream) if stream.get_ref().1.wants_write() => IDLE_BYTES + TLS_BYTES + TLS_BUFFER_BYTES,
-            Transport::Tls(_) => IDLE_BYTES + TLS_BYTES,
+            Transport::Tls(stream) => {
+                let (socket, session) = stream.get_ref();
+                IDLE_BYTES + TLS_BYTES + socket.memory() + if session.wants_write() { TLS_BUFFER_BYTES } else { 0 }
+            }
         }
     }
 
-    /// Ready when a read may find something. Through TLS only reading tells: what was decrypted already shows nowhere else.
+    /// Ready when a read may find something.
     pub(crate) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(stream) => stream.poll_read_ready(context),
-            Transport::Tls(_) => Poll::Ready(Ok(())),
+            Transport::Tls(stream) if has_unread(stream) => Poll::Ready(Ok(())),
+            Transport::Tls(stream) => stream.get_ref().0.get_ref().poll_read_ready(context),
         }
     }
 
@@ -53,11 +58,15 @@ impl Transport {
     pub(crate) fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match self {
             Transport::Plain(stream) => tokio_util::io::poll_read_buf(Pin::new(stream), context, buffer),
-            Transport::Tls(stream) => match tokio_util::io::poll_read_buf(Pin::new(&mut **stream), context, buffer) {
-                // Many clients close the socket without saying goodbye first; a length says where a request ends.
-                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(0)),
-                read => read,
-            },
+            Transport::Tls(stream) => poll_decrypt(stream, context, buffer),
+        }
+    }
+
+    /// Ready when a write will probably take something.
+    pub(crate) fn poll_write_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Transport::Plain(stream) => stream.poll_write_ready(context),
+            Transport::Tls(_) => self.poll_flush(context),
         }
     }
 
@@ -88,7 +97,7 @@ impl Transport {
     }
 
     /// The socket, where a slice of a file can go straight to it.
-    pub(crate) fn plain(&mut self) -> Option<&mut TcpStream> {
+    pub(crate) fn plain(&self) -> Option<&TcpStream> {
         match self {
             Transport::Plain(stream) => Some(stream),
             Transport::Tls(_) => None,
@@ -96,16 +105,37 @@ impl Transport {
     }
 }
 
-/// Sends what the socket takes of the slice, from `done` on.
-pub(crate) fn poll_send_slice(
+/// Are there received bytes that the socket's readiness does not show?
+fn has_unread(stream: &Tls) -> bool {
+    let (socket, session) = stream.get_ref();
+    socket.memory() > 0 || !session.wants_read()
+}
+
+/// Decrypts all received records that fit, so that pipelined requests start together as they do in plaintext.
+fn poll_decrypt(stream: &mut Tls, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
+    let before = buffer.len();
+    loop {
+        return match tokio_util::io::poll_read_buf(Pin::new(&mut *stream), context, buffer) {
+            Poll::Ready(Ok(1..)) if buffer.len() < buffer.capacity() && has_unread(stream) => continue,
+            // A TLS error. A closed socket shows again at the next read.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Poll::Ready(Err(error)),
+            _ if buffer.len() > before => Poll::Ready(Ok(buffer.len() - before)),
+            // Many clients close the socket without a close_notify alert. The length prefix shows where a request ends.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(0)),
+            read => read,
+        };
+    }
+}
+
+/// Runs a nonblocking write when the socket is writable.
+pub(crate) fn poll_write_with(
     stream: &TcpStream,
     context: &mut Context<'_>,
-    slice: &FileSlice,
-    done: u32,
+    write: impl Fn() -> io::Result<usize>,
 ) -> Poll<io::Result<usize>> {
     loop {
         ready!(stream.poll_write_ready(context))?;
-        match socket::try_send_slice(stream, slice, done) {
+        match write() {
             // The readiness was stale; asking again registers for the next.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             sent => return Poll::Ready(sent),

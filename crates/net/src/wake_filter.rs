@@ -1,0 +1,65 @@
+//! Polls a future only after it has been woken. Every poll of a cancellation token locks a mutex, and all connections
+//! share the node's stop token.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
+
+/// A future that stays in one task.
+pub(crate) struct WakeFilter<'f, F> {
+    future: Pin<&'f mut F>,
+    relay: Option<Arc<Relay>>,
+}
+
+struct Relay {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Relay>) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.task.wake_by_ref();
+    }
+}
+
+impl<'f, F: Future> WakeFilter<'f, F> {
+    pub(crate) fn new(future: Pin<&'f mut F>) -> WakeFilter<'f, F> {
+        WakeFilter { future, relay: None }
+    }
+
+    /// Has the future completed? Must not be called again once it has.
+    pub(crate) fn is_ready(&mut self, context: &Context<'_>) -> bool {
+        let first = || Arc::new(Relay { is_woken: AtomicBool::new(true), task: context.waker().clone() });
+        let relay = self.relay.get_or_insert_with(first);
+        relay.is_woken.load(Ordering::SeqCst)
+            && relay.is_woken.swap(false, Ordering::SeqCst)
+            && self.future.as_mut().poll(&mut Context::from_waker(&relay.clone().into())).is_ready()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::pin::pin;
+
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    #[test]
+    fn stop_token_is_polled_once_before_it_is_cancelled() {
+        let (token, mut polls, context) = (CancellationToken::new(), 0, Context::from_waker(Waker::noop()));
+        let mut cancelled = pin!(token.cancelled());
+        let counted = pin!(poll_fn(|context| {
+            polls += 1;
+            cancelled.as_mut().poll(context)
+        }));
+        let mut filter = WakeFilter::new(counted);
+        assert!((0..1_000).all(|_| !filter.is_ready(&context)));
+        token.cancel();
+        assert!(filter.is_ready(&context));
+        assert_eq!(polls, 2);
+    }
+}
