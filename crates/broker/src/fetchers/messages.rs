@@ -1,5 +1,6 @@
 //! The requests that a follower sends to its leader.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replication::SessionFetch;
@@ -54,7 +55,7 @@ pub(super) fn fetch_request(
         replica_state,
         max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.min_bytes,
-        max_bytes: options.max_bytes,
+        max_bytes: options.max_bytes.load(Ordering::Relaxed),
         session_id: fetch.session_id,
         session_epoch: fetch.session_epoch,
         topics: topics.collect(),

@@ -5,7 +5,7 @@ mod messages;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use config::Settings;
@@ -24,6 +24,9 @@ use crate::quotas::Throttles;
 use crate::tasks::{self, Group};
 use fetcher::Fetcher;
 
+/// The most fetchers for one leader if `num.replica.fetchers` is not set.
+const MAX_DEFAULT_FETCHERS: usize = 8;
+
 /// A partition by topic id and number.
 type Key = (Uuid, i32);
 
@@ -37,7 +40,8 @@ pub(crate) struct FetcherOptions {
     listener: String,
     max_wait: Duration,
     min_bytes: i32,
-    max_bytes: i32,
+    /// The limit of one response, which depends on the number of fetchers.
+    max_bytes: AtomicI32,
     partition_max_bytes: i32,
     max_backoff: Duration,
     socket_timeout: Duration,
@@ -54,7 +58,7 @@ impl FetcherOptions {
             listener: settings.listeners().inter_broker_name.clone(),
             max_wait: tasks::millis(settings.get_int("replica.fetch.wait.max.ms")),
             min_bytes: settings.get_int("replica.fetch.min.bytes"),
-            max_bytes: settings.get_int("replica.fetch.response.max.bytes"),
+            max_bytes: settings.get_int("replica.fetch.response.max.bytes").into(),
             partition_max_bytes: settings.get_int("replica.fetch.max.bytes"),
             max_backoff: tasks::millis(settings.get_int("replica.fetch.backoff.ms").max(1)),
             socket_timeout,
@@ -117,6 +121,8 @@ impl Mailbox {
 pub(crate) struct Fetchers {
     parts: Arc<FetcherParts>,
     tasks: Group,
+    /// The number of worker threads.
+    workers: usize,
     table: Mutex<Table>,
 }
 
@@ -125,6 +131,8 @@ struct Table {
     /// By leader and index. A fetcher without partitions has no connection and no timer.
     fetchers: BTreeMap<(NodeId, u64), Arc<Mailbox>>,
     assigned: BTreeMap<Key, Assigned>,
+    /// The number of assignments so far, by leader.
+    assignments: BTreeMap<NodeId, u64>,
     /// `num.replica.fetchers`.
     fetchers_per_leader: u64,
 }
@@ -136,15 +144,35 @@ struct Assigned {
     mailbox: Arc<Mailbox>,
 }
 
-fn fetchers_per_leader(settings: &Settings) -> u64 {
-    settings.get_int("num.replica.fetchers").max(1) as u64
+/// The number of fetchers for each leader, and the byte limit of their responses. The default fetchers divide
+/// `replica.fetch.response.max.bytes` among them, so together they take the memory of one.
+fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
+    let max_bytes = settings.get_int("replica.fetch.response.max.bytes");
+    if settings.explicit("num.replica.fetchers").is_some() {
+        return (settings.get_int("num.replica.fetchers").max(1) as u64, max_bytes);
+    }
+    let partition_bytes = settings.get_int("replica.fetch.max.bytes").max(settings.get_int("message.max.bytes"));
+    let count = ((workers / 2).min(MAX_DEFAULT_FETCHERS) as i32).min(max_bytes / partition_bytes.max(1)).max(1);
+    (count as u64, max_bytes / count)
+}
+
+impl Table {
+    /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
+    fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
+        let assigned = self.assigned.get(key).filter(|it| it.leader == leader).map(|it| &it.mailbox);
+        let mut of_leader = self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, it)| it);
+        assigned.or_else(|| of_leader.find(|it| it.changes.lock().contains_key(key))).cloned()
+    }
 }
 
 impl Fetchers {
     /// The fetchers will run in this group of tasks.
     pub(crate) fn new(parts: FetcherParts, settings: &Settings, tasks: Group) -> Fetchers {
-        let table = Table { fetchers_per_leader: fetchers_per_leader(settings), ..Table::default() };
-        Fetchers { parts: Arc::new(parts), tasks, table: Mutex::new(table) }
+        let workers = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let (count, max_bytes) = fetchers_per_leader(settings, workers);
+        parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
+        let table = Table { fetchers_per_leader: count, ..Table::default() };
+        Fetchers { parts: Arc::new(parts), tasks, workers, table: Mutex::new(table) }
     }
 
     /// Fetches a partition from this leader from now on.
@@ -154,7 +182,8 @@ impl Fetchers {
         if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
             return;
         }
-        let (followed, mailbox) = ((partition.clone(), epoch), self.fetcher_for(&mut table, key, leader));
+        let mailbox = table.current_fetcher(&key, leader).unwrap_or_else(|| self.next_fetcher(&mut table, leader));
+        let followed = (partition.clone(), epoch);
         let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
         if let Some(previous) = table.assigned.insert(key, assigned) {
             previous.mailbox.post(key, None);
@@ -162,10 +191,13 @@ impl Fetchers {
         mailbox.post(key, Some(followed));
     }
 
-    /// The fetcher that is responsible for a partition. It is started if this is its first one.
-    fn fetcher_for(&self, table: &mut Table, key: Key, leader: NodeId) -> Arc<Mailbox> {
-        let spread = u64::from(key.0.to_bytes()[15]) + u64::from(key.1.unsigned_abs());
-        let mailbox = table.fetchers.entry((leader, spread % table.fetchers_per_leader)).or_insert_with(|| {
+    /// The leader's next fetcher in round-robin order, started if necessary. The partition number would not spread
+    /// the load, because a broker leads every n-th partition of a topic.
+    fn next_fetcher(&self, table: &mut Table, leader: NodeId) -> Arc<Mailbox> {
+        let assignments = table.assignments.entry(leader).or_default();
+        let index = *assignments % table.fetchers_per_leader;
+        *assignments += 1;
+        let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
             let mailbox = Arc::new(Mailbox::default());
             self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
             mailbox
@@ -175,14 +207,15 @@ impl Fetchers {
 
     /// Spreads the partitions over the number of fetchers in these settings.
     pub(crate) fn reconfigure(&self, settings: &Settings) {
-        let (mut table, count) = (self.table.lock(), fetchers_per_leader(settings));
+        let (mut table, (count, max_bytes)) = (self.table.lock(), fetchers_per_leader(settings, self.workers));
+        self.parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
         if std::mem::replace(&mut table.fetchers_per_leader, count) == count {
             return;
         }
         tracing::info!(fetchers_per_leader = count, "changed the number of replica fetchers");
         let mut all = std::mem::take(&mut table.assigned);
         for (&key, assigned) in &mut all {
-            let mailbox = self.fetcher_for(&mut table, key, assigned.leader);
+            let mailbox = self.next_fetcher(&mut table, assigned.leader);
             if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
                 // The leader epoch stays, so it does not keep the previous fetcher from writing.
                 assigned.mailbox.take_away(key);
@@ -214,5 +247,26 @@ impl Fetchers {
     /// The number of partitions that back off after an error.
     pub(crate) fn failed_partitions(&self) -> usize {
         self.table.lock().fetchers.values().map(|it| it.failed.load(Ordering::Relaxed)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_fetchers_follow_the_workers_and_take_the_memory_of_one() {
+        let with = |key: &str, value: &str| {
+            let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            Settings::zero_configuration().overlaid(&set, &BTreeMap::new()).unwrap()
+        };
+        for (workers, count) in [(1, 1), (2, 1), (4, 2), (16, 8), (64, 8)] {
+            assert_eq!(
+                fetchers_per_leader(&Settings::zero_configuration(), workers),
+                (count as u64, (10 << 20) / count)
+            );
+        }
+        assert_eq!(fetchers_per_leader(&with("num.replica.fetchers", "1"), 64), (1, 10 << 20));
+        assert_eq!(fetchers_per_leader(&with("replica.fetch.max.bytes", "5000000"), 64), (2, 5 << 20));
     }
 }
