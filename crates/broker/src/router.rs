@@ -14,10 +14,9 @@ use wire::ApiKey;
 use crate::api;
 use crate::authentication::{Authentication, Door, Heard};
 use crate::metrics::Traffic;
-use crate::node::Node;
 use crate::peers::SOFTWARE_NAME;
 use crate::quotas::Place;
-use crate::request::{Context, Session};
+use crate::request::{Context, NodeRefs, Session};
 
 /// How long a node that closed a connection has to open another before it counts as gone. Vltava dials again at once.
 const GRACE: Duration = Duration::from_millis(50);
@@ -32,7 +31,7 @@ const LOGIN_BYTES: usize = 28 * 1024;
 
 /// Serves the connections of one listener.
 pub(crate) struct Router {
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: NodeRefs,
     /// The listener is for controllers.
     pub(crate) for_controllers: bool,
     /// What the listener asks of those who connect.
@@ -115,7 +114,7 @@ impl Service for Router {
             });
             return Box::pin(std::future::ready(Answer::Close));
         }
-        let mut context = Context::new(self.node.clone(), session.clone(), api, header, bytes, started);
+        let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
         if api != ApiKey::Produce {
             // What was sent before must be visible to it.
             session.settle();

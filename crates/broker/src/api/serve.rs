@@ -1,7 +1,6 @@
 //! What happens to every request: it is read, handled, and its answer is written; where that may take much memory, in turn with other such work.
 
 use std::future::{poll_fn, ready};
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -94,7 +93,7 @@ where
     let usual = context.node.memory.work.usual();
     match read::<R>(&mut context, body.clone(), usual.named().min(NAMED)) {
         Ok(request) if context.memory <= usual.bytes() => {
-            return Box::pin(answer(context, request, handler));
+            return answer(context, request, handler);
         }
         Ok(_) | Err(DecodeError::TooManyElements(_)) => {}
         Err(error) => return Box::pin(ready(unreadable(&context, R::NAME, &error))),
@@ -138,18 +137,24 @@ fn read<R: wire::Request + 'static>(context: &mut Context, mut body: Reader, mos
     Ok(request)
 }
 
-async fn answer<R, O, F>(context: Context, request: R, handler: impl FnOnce(Context, R) -> F) -> Answer
+/// Not an `async fn`, which would hold the context and the request twice, and copy the handler's future twice.
+fn answer<R, O, F>(context: Context, request: R, handler: impl FnOnce(Context, R) -> F) -> Reply
 where
-    R: wire::Request,
-    O: Into<Outcome<R::Response>>,
-    F: Future<Output = O>,
+    R: wire::Request + 'static,
+    O: Into<Outcome<R::Response>> + 'static,
+    F: Future<Output = O> + Send + 'static,
 {
     let mut finish = context.finish();
     let throttled = finish.blocks_later_requests().then(|| context.session.clone());
-    let _postponed = throttled.as_deref().map(Session::postpone);
-    let mut handling = pin!(handler(context, request));
-    let outcome = poll_fn(|task| finish.work(|| handling.as_mut().poll(task))).await;
-    finish.answer(outcome.into())
+    let mut handling = Box::pin(handler(context, request));
+    let reply: Reply = Box::pin(async move {
+        let outcome = poll_fn(|task| finish.work(|| handling.as_mut().poll(task))).await;
+        finish.answer(outcome.into())
+    });
+    match throttled {
+        Some(session) => exclusive(session, reply),
+        None => reply,
+    }
 }
 
 /// A body that cannot be read ends the connection, as in Kafka: what follows it cannot be trusted.

@@ -47,7 +47,7 @@ impl Listeners for Sockets {
             self.unopened.extract_if(.., has_role).filter(|_| for_controllers || node.broker.is_some())
         {
             let traffic = node.metrics.traffic(listener.name());
-            let router = Arc::new(Router { node: node.clone(), for_controllers, door, traffic });
+            let router = Arc::new(Router { node: node.clone().into(), for_controllers, door, traffic });
             let listener = listener.with_tls(router.door.encryption().map(Encryption::shared));
             connections.spawn(listener.serve(router, stops.clone(), connections.clone()));
         }

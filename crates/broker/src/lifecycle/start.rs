@@ -256,3 +256,6 @@ fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
         ))),
     }
 }
+
+#[cfg(test)]
+mod many_cores_tests;

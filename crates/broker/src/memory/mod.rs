@@ -71,7 +71,7 @@ impl Memory {
     /// The right to so many bytes for a request that waits for something to happen, which may take minutes. Half of the memory stays for requests
     /// that arrive: one of them would wait for that, and all others behind it.
     pub(crate) fn to_wait(&self, bytes: usize) -> Option<Permit> {
-        let has_room = self.requests.used().saturating_add(bytes) <= self.requests.limit() / 2;
+        let has_room = (self.requests.limit() / 2).checked_sub(bytes).is_some_and(|most| !self.requests.is_above(most));
         if has_room { self.requests.try_acquire(bytes) } else { None }
     }
 

@@ -1,11 +1,13 @@
 //! `Delayed`: requests of one kind that wait: for records, for replicas, for the disk.
 
-use observe::{Counter, Gauge, Page};
+use observe::{Counter, Page};
 
 /// Requests that wait, and how many have given up.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
-    waiting: Gauge,
+    /// Two counters, because all threads would write to one gauge.
+    begun: Counter,
+    ended: Counter,
     expired: Counter,
 }
 
@@ -16,7 +18,7 @@ pub(crate) struct Held<'d>(&'d Delayed);
 impl Delayed {
     /// A request begins to wait.
     pub(crate) fn hold(&self) -> Held<'_> {
-        self.waiting.add(1);
+        self.begun.add(1);
         Held(self)
     }
 
@@ -32,7 +34,8 @@ impl Delayed {
 
     /// Prints how many wait, under the name that Kafka gives the operation.
     pub(crate) fn print(&self, operation: &str, page: &mut Page) {
-        let (labels, waiting) = ([("delayedOperation", operation)], self.waiting.value() as f64);
+        let ended = self.ended.value();
+        let (labels, waiting) = ([("delayedOperation", operation)], self.begun.value().saturating_sub(ended) as f64);
         // Kafka may keep an operation at several keys; here it is one thing.
         page.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", &labels, waiting);
         page.gauge("kafka_server_delayedoperationpurgatory_numdelayedoperations", &labels, waiting);
@@ -41,6 +44,6 @@ impl Delayed {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        self.0.waiting.add(-1);
+        self.0.ended.add(1);
     }
 }

@@ -1,7 +1,8 @@
 //! What each client used of one kind of quota, in bounded memory.
 
 use std::collections::HashMap;
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +15,8 @@ pub(super) const MAX_CLIENTS: usize = 10_000;
 pub(super) const IDLE: Duration = Duration::from_secs(3_600);
 /// How often places are looked for while there are none.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// Clients are spread over this many locks.
+const SHARDS: usize = 64;
 
 /// What a client used.
 #[derive(Debug, Default)]
@@ -49,18 +52,20 @@ pub(super) struct Usage<K> {
     windows: Windows,
     /// The name under which somebody is measured who has no place of his own.
     others: fn(&K) -> K,
-    clients: Mutex<Clients<K>>,
+    shards: Box<[Shard<K>]>,
+    /// The number of clients in all shards.
+    count: AtomicUsize,
+    swept: Mutex<Option<Duration>>,
 }
 
 #[derive(Debug)]
-struct Clients<K> {
-    used: HashMap<K, Used>,
-    swept: Option<Duration>,
-}
+#[repr(align(64))]
+struct Shard<K>(Mutex<HashMap<K, Used>>);
 
 impl<K: Clone + Eq + Hash> Usage<K> {
     pub(super) fn new(windows: Windows, others: fn(&K) -> K) -> Usage<K> {
-        Usage { windows, others, clients: Mutex::new(Clients { used: HashMap::new(), swept: None }) }
+        let shards = (0..SHARDS).map(|_| Shard(Mutex::default())).collect();
+        Usage { windows, others, shards, count: AtomicUsize::new(0), swept: Mutex::new(None) }
     }
 
     pub(super) fn windows(&self) -> Windows {
@@ -69,30 +74,52 @@ impl<K: Clone + Eq + Hash> Usage<K> {
 
     /// Works on what a client used.
     pub(super) fn of<T>(&self, client: &K, now: Duration, work: impl FnOnce(&mut Used, Windows) -> T) -> T {
-        let mut clients = self.clients.lock();
-        let has_place = clients.used.contains_key(client) || clients.has_room(now, self.windows);
-        let place = if has_place { client.clone() } else { (self.others)(client) };
-        let used = clients.used.entry(place).or_default();
-        used.last = used.last.max(now);
-        work(used, self.windows)
+        let work = |used: &mut Used| {
+            used.last = used.last.max(now);
+            work(used, self.windows)
+        };
+        if let Some(used) = self.shard(client).lock().get_mut(client) {
+            return work(used);
+        }
+        let key = if self.has_room(now) { client.clone() } else { (self.others)(client) };
+        let mut shard = self.shard(&key).lock();
+        work(shard.entry(key).or_insert_with(|| {
+            self.count.fetch_add(1, Ordering::Relaxed);
+            Used::default()
+        }))
     }
 
     /// Shows what each client used, and forgets the idle ones.
     pub(super) fn each(&self, now: Duration, mut show: impl FnMut(&K, &mut Used, Windows)) {
-        let mut clients = self.clients.lock();
-        clients.used.retain(|_, used| now.saturating_sub(used.last) < IDLE);
-        clients.used.iter_mut().for_each(|(client, used)| show(client, used, self.windows));
-    }
-}
-
-impl<K: Eq + Hash> Clients<K> {
-    fn has_room(&mut self, now: Duration, windows: Windows) -> bool {
-        if self.used.len() >= MAX_CLIENTS && self.swept.is_none_or(|swept| now.saturating_sub(swept) >= SWEEP_EVERY) {
-            self.swept = Some(now);
-            // Nothing is lost with them: what they used is outside of all windows, and their credit is full again.
-            self.used.retain(|_, used| now.saturating_sub(used.last) < windows.all());
+        self.forget_idle(now, IDLE);
+        for shard in &self.shards {
+            shard.0.lock().iter_mut().for_each(|(client, used)| show(client, used, self.windows));
         }
-        self.used.len() < MAX_CLIENTS
+    }
+
+    fn shard(&self, client: &K) -> &Mutex<HashMap<K, Used>> {
+        &self.shards[foldhash::quality::FixedState::default().hash_one(client) as usize % SHARDS].0
+    }
+
+    fn forget_idle(&self, now: Duration, idle: Duration) {
+        for shard in &self.shards {
+            let removed = shard.0.lock().extract_if(|_, used| now.saturating_sub(used.last) >= idle).count();
+            self.count.fetch_sub(removed, Ordering::Relaxed);
+        }
+    }
+
+    /// Concurrent callers can exceed the limit by one client each.
+    fn has_room(&self, now: Duration) -> bool {
+        let is_full = || self.count.load(Ordering::Relaxed) >= MAX_CLIENTS;
+        if is_full()
+            && let Some(mut swept) = self.swept.try_lock()
+            && swept.is_none_or(|swept| now.saturating_sub(swept) >= SWEEP_EVERY)
+        {
+            *swept = Some(now);
+            // Nothing is lost with them: what they used is outside of all windows, and their credit is full again.
+            self.forget_idle(now, self.windows.all());
+        }
+        !is_full()
     }
 }
 
@@ -110,6 +137,13 @@ mod tests {
     }
 
     #[test]
+    fn one_client_does_not_lock_the_others_out() {
+        let usage = Usage::new(Windows::new(11, 1), |_| OTHERS);
+        let locked = usage.of(&0, Duration::ZERO, |_, _| (1..=1_000).filter(|it| usage.shard(it).is_locked()).count());
+        assert!(locked < 50, "{locked} of 1,000");
+    }
+
+    #[test]
     fn those_without_a_place_share_one_until_others_are_idle() {
         let usage = Usage::new(Windows::new(11, 1), |_| OTHERS);
         let start = Duration::from_secs(100);
@@ -118,10 +152,10 @@ mod tests {
         }
         assert_eq!(record(&usage, MAX_CLIENTS, start), 1.0);
         assert_eq!(record(&usage, MAX_CLIENTS + 1, start), 2.0, "the second stranger counts with the first");
-        assert!(usage.clients.lock().used.len() <= MAX_CLIENTS + 1);
+        assert!(usage.count.load(Ordering::Relaxed) <= MAX_CLIENTS + 1);
         let later = start + Duration::from_secs(11);
         assert_eq!(record(&usage, MAX_CLIENTS + 1, later), 1.0);
-        assert_eq!(usage.clients.lock().used.len(), 1, "the idle ones have made room");
+        assert_eq!(usage.count.load(Ordering::Relaxed), 1, "the idle ones have made room");
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod charge;
 mod coalescer;
 mod forward;
 mod mutations;
+mod node_ref;
 mod outcome;
 mod peer;
 mod rejected_batches;
@@ -12,6 +13,7 @@ mod session;
 pub(crate) use coalescer::InFlight;
 pub(crate) use forward::Forwarded;
 pub(crate) use mutations::Mutations;
+pub(crate) use node_ref::{NodeRef, NodeRefs};
 pub(crate) use outcome::Outcome;
 pub(crate) use session::Session;
 
@@ -26,14 +28,13 @@ use types::{ErrorCode, Str};
 use wire::{ApiKey, RequestHeader};
 
 use crate::authorization::{Asked, Audit, Question};
-use crate::node::Node;
 
 /// The denials of one request that are kept for DescribeActivity. A request can name many thousands of resources.
 const MAX_KEPT_DENIALS: usize = 10;
 
 /// A request on its way: where it came from, what it is.
 pub(crate) struct Context {
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: NodeRef,
     pub(crate) session: Arc<Session>,
     header: RequestHeader,
     api: ApiKey,
@@ -52,7 +53,7 @@ pub(crate) struct Context {
 impl Context {
     /// A request of `bytes` bytes that arrived at `started`.
     pub(crate) fn new(
-        node: Arc<Node>,
+        node: NodeRef,
         session: Arc<Session>,
         api: ApiKey,
         mut header: RequestHeader,

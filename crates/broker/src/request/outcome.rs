@@ -10,9 +10,8 @@ use runtime::FileSlice;
 use wire::{ApiKey, Message, Piece};
 
 use super::charge::Charge;
-use super::{Context, Session};
+use super::{Context, NodeRef, Session};
 use crate::metrics::Answered;
-use crate::node::Node;
 
 /// What a handler returns.
 pub(crate) enum Outcome<M> {
@@ -47,7 +46,7 @@ impl<M: Message> From<M> for Outcome<M> {
 
 /// Turns an outcome into an answer.
 pub(crate) struct Finish {
-    node: Arc<Node>,
+    node: NodeRef,
     session: Arc<Session>,
     api: ApiKey,
     version: i16,
@@ -160,7 +159,7 @@ impl Context {
     /// What is needed to answer once the handler has taken the context.
     pub(crate) fn finish(&self) -> Finish {
         Finish {
-            node: self.node.clone(),
+            node: self.node.share(),
             session: self.session.clone(),
             api: self.api,
             version: self.version(),

@@ -70,7 +70,7 @@ impl Listeners for Ports {
         for index in self.of_role(role) {
             let (configured, door) = (&node.settings.listeners().all[index], node.doors[index].clone());
             let traffic = node.metrics.traffic(&configured.name);
-            let router = Router { node: node.clone(), for_controllers: role == Role::Controller, door, traffic };
+            let router = Router { node: node.clone().into(), for_controllers: role == Role::Controller, door, traffic };
             let listener = Listener {
                 owner: self.owner,
                 name: configured.name.as_str().into(),

@@ -1,30 +1,30 @@
 //! `Watched`: a shared value that tasks can wait on. Unlike tokio's `watch`, it wakes them in a repeatable order.
 
-use parking_lot::Mutex;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
-/// A shared value that tasks can wait on.
+/// A shared value that tasks can wait on. Reading it takes no lock.
 #[derive(Debug, Default)]
 pub(crate) struct Watched<T> {
-    value: Mutex<T>,
+    value: ArcSwap<T>,
     changed: Notify,
 }
 
 impl<T: Clone + PartialEq> Watched<T> {
     pub(crate) fn new(value: T) -> Watched<T> {
-        Watched { value: Mutex::new(value), changed: Notify::new() }
+        Watched { value: ArcSwap::from_pointee(value), changed: Notify::new() }
     }
 
     pub(crate) fn get(&self) -> T {
-        self.value.lock().clone()
+        T::clone(&self.value.load())
     }
 
     /// Stores the value, and wakes the waiting tasks if it differs.
     pub(crate) fn set(&self, value: T) {
-        let mut current = self.value.lock();
-        if *current != value {
-            *current = value;
-            drop(current);
+        if **self.value.load() != value {
+            self.value.store(Arc::new(value));
             self.changed.notify_waiters();
         }
     }

@@ -142,8 +142,11 @@ impl Node {
         assert!(self.runtime.is_none(), "node {} is running", self.id);
         let options = ServerOptions { disk: self.disk.clone(), ..ServerOptions::new(self.settings()) };
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime =
-            builder.worker_threads(2).thread_name(self.thread_name()).enable_all().build().expect("a runtime");
+        // The step `threads` of ./test sets the variable.
+        if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+            builder.worker_threads(2);
+        }
+        let runtime = builder.thread_name(self.thread_name()).enable_all().build().expect("a runtime");
         self.starting = Some(runtime.spawn(Server::start(options)));
         self.runtime = Some(runtime);
     }

@@ -38,7 +38,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
         return Err(ErrorCode::NotController);
     }
     let inner =
-        Context::new(context.node.clone(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
+        Context::new(context.node.share(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
     Ok((forwarded.clone(), row.call(inner.on_behalf_of(forwarded), body)))
 }
 
