@@ -116,7 +116,7 @@ impl Partition {
         write: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), AppendError> {
         self.with_patience(|| {
-            let _gate = self.write_gate.lock();
+            let _gate = self.lock_write_gate();
             let follows = matches!(*self.role.lock(), Role::Follower { epoch: current, .. } if current == epoch);
             if !follows && !canary::planted("fetched-batch-ignores-role") {
                 return Err(AppendError::NotLeader);

@@ -117,7 +117,7 @@ fn search(
     work: &Work,
     within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,
 ) -> Result<Option<Found>, ErrorCode> {
-    let found = match within(work.usual().unpacked()) {
+    let found = match crate::tasks::block_in_place(|| within(work.usual().unpacked())) {
         Err(StorageError::Batch(BatchError::UnpacksTooLarge { .. })) => work.in_turn(|| within(u64::MAX)),
         found => found,
     };

@@ -2,8 +2,11 @@
 //!
 //! Batches are queued first and written by `write_queued`: requests that arrive together on a connection cost one write a partition.
 
-use batch::{BatchError, BatchView, Compression, ProduceRules, ValidatedBatch, validate_produce};
+use std::time::Duration;
+
+use batch::{BatchError, BatchView, Compression, ProduceRules, ValidatedBatch, validate_produce_streaming};
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use replication::Leader;
 use storage::{Append, Origin, Queued, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
@@ -104,7 +107,7 @@ impl Partition {
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
         let validate = |max_unpacked_bytes| {
             let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
-            validate_produce(records, &rules, from.now_ms)
+            validate_produce_streaming(records, &rules, from.now_ms, work.large().unpacked())
         };
         let batch = match validate(work.usual().unpacked()) {
             Ok(batch) => batch,
@@ -151,7 +154,7 @@ impl Partition {
     fn queue_batch(&self, term: Option<Term>, needs_isr: bool, mut append: Append) -> Result<QueuedBatch, AppendError> {
         let (header, repacked, size) = (*append.batch.header(), append.batch.is_repacked(), append.batch.size());
         self.with_patience(|| {
-            let _gate = self.write_gate.lock();
+            let _gate = self.lock_write_gate();
             let led = self.term_to_append(term, needs_isr);
             let (term, epoch) =
                 led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
@@ -180,6 +183,13 @@ impl Partition {
     /// the disk, for up to 200 ms at a time: where that is to be expected, the other connections of this thread go on elsewhere.
     pub(crate) fn with_patience<T>(&self, work: impl FnOnce() -> T) -> T {
         if self.log.is_slow() { tasks::block_in_place(work) } else { work() }
+    }
+
+    /// The gate's holder may be waiting for the disk, so a worker hands off its other tasks before it waits long.
+    pub(super) fn lock_write_gate(&self) -> MutexGuard<'_, ()> {
+        self.write_gate
+            .try_lock_for(Duration::from_millis(1))
+            .unwrap_or_else(|| tasks::block_in_place(|| self.write_gate.lock()))
     }
 
     /// Appends a batch that this broker made itself. A coordinator names its term; a marker goes into any.

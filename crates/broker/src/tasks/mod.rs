@@ -83,11 +83,7 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if executor::here().is_some() {
         return work();
     }
-    // A broker inside a test can run on a runtime with one thread.
-    match tokio::runtime::Handle::try_current().map(|it| it.runtime_flavor()) {
-        Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
-    }
+    runtime::Disk::block_in_place(work)
 }
 
 /// A future behind a pointer, for traits and for code that need not be compiled once for each caller.

@@ -225,7 +225,7 @@ impl Slices {
             }
         }
         let records = Records::Deferred { index: self.deferred.len() as u32, length: slice.length };
-        self.deferred.push(slice);
+        self.deferred.push(FileSlice { bytes: None, ..slice });
         Ok(records)
     }
 }
