@@ -18,7 +18,7 @@ use crate::authorization::Authorization;
 use crate::cluster::Cluster;
 use crate::compaction::Compaction;
 use crate::controller_link::ControllerLink;
-use crate::coordinator::{GroupCoordinators, MarkerWriter, TransactionCoordinators};
+use crate::coordinator::{GroupCoordinators, MarkerWriter, Persister, TransactionCoordinators};
 use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
@@ -97,6 +97,7 @@ pub(crate) struct Broker {
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) markers: Arc<MarkerWriter>,
+    pub(crate) persister: Arc<Persister>,
     /// Asks the transaction coordinators of other brokers to verify or add partitions.
     pub(crate) coordinators: BrokerClient,
     pub(crate) compaction: Arc<Compaction>,

@@ -18,6 +18,12 @@ pub struct Census {
     pub consumer_members: usize,
     /// Members of streams groups.
     pub streams_members: usize,
+    /// Share groups.
+    pub share: usize,
+    /// Share groups without members.
+    pub empty_share: usize,
+    /// Members of share groups.
+    pub share_members: usize,
     /// Committed offsets.
     pub offsets: usize,
 }
@@ -62,6 +68,9 @@ impl AddAssign for Census {
         self.streams_members += others.streams_members;
         self.classic_members += others.classic_members;
         self.consumer_members += others.consumer_members;
+        self.share += others.share;
+        self.empty_share += others.empty_share;
+        self.share_members += others.share_members;
         self.offsets += others.offsets;
     }
 }
@@ -83,6 +92,11 @@ impl GroupCoordinator {
         for group in self.streams.values() {
             census.streams[group.state() as usize] += 1;
             census.streams_members += group.len();
+        }
+        for group in self.shares.values() {
+            census.share += 1;
+            census.empty_share += usize::from(group.members.is_empty());
+            census.share_members += group.members.len();
         }
         census
     }

@@ -10,7 +10,7 @@ use records::{
 };
 use types::Str;
 
-use crate::{ConsumerRecord, GroupRecord, Producer, StreamsRecord};
+use crate::{ConsumerRecord, GroupRecord, Producer, ShareRecord, StreamsRecord};
 
 /// Why a record cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,8 +44,11 @@ impl GroupRecord {
             }
             kind => Ok(match ConsumerRecord::from_parts(kind.clone(), value.clone())? {
                 Some(record) => GroupRecord::Consumer(record),
-                None => StreamsRecord::from_parts(kind, value.clone())?
-                    .map_or(GroupRecord::Unknown { key, value }, GroupRecord::Streams),
+                None => match ShareRecord::from_parts(kind.clone(), value.clone())? {
+                    Some(record) => GroupRecord::Share(record),
+                    None => StreamsRecord::from_parts(kind, value.clone())?
+                        .map_or(GroupRecord::Unknown { key, value }, GroupRecord::Streams),
+                },
             }),
         }
     }
@@ -68,6 +71,7 @@ impl GroupRecord {
             }
             GroupRecord::Consumer(record) => parts_bytes(record.to_parts()).map(Some),
             GroupRecord::Streams(record) => parts_bytes(record.to_parts()).map(Some),
+            GroupRecord::Share(record) => parts_bytes(record.to_parts()).map(Some),
             GroupRecord::EndTransaction { .. } => Ok(None),
             GroupRecord::Unknown { key, value } => Ok(Some((key.clone(), value.clone()))),
         }

@@ -10,7 +10,8 @@ use crate::{
     CommitOffsets, CommittedTopic, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, DeleteGroups,
     DeleteOffsets, DeleteOffsetsAnswer, DeletedGroup, DeletedTopic, DescribeConsumerGroups, DescribeGroups,
     DescribedGroup, FetchOffsets, FetchedGroup, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, ListGroups,
-    ListedGroup, Producer, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatAnswer, SyncAnswer, SyncGroup,
+    ListedGroup, Producer, ShareAnswer, ShareCommand, StreamsGroupDescription, StreamsHeartbeat,
+    StreamsHeartbeatAnswer, SyncAnswer, SyncGroup,
 };
 
 /// What can be asked of the groups of one partition of the offsets topic.
@@ -41,6 +42,8 @@ pub enum Command {
     StreamsHeartbeat(Box<StreamsHeartbeat>),
     /// StreamsGroupDescribe (89), for one group.
     DescribeStreams(Str),
+    /// A request about the share group with this id.
+    Share(Str, ShareCommand),
     /// DescribeGroups (15).
     Describe(DescribeGroups),
     /// ListGroups (16).
@@ -85,6 +88,8 @@ pub enum Answer {
     StreamsHeartbeat(Box<StreamsHeartbeatAnswer>),
     /// To `Command::DescribeStreams`: the group, or an error code and message.
     DescribeStreams(Result<StreamsGroupDescription, (ErrorCode, Option<Str>)>),
+    /// To `Command::Share`.
+    Share(ShareAnswer),
     /// To `Command::Leave`.
     Leave(LeaveAnswer),
     /// To `Command::Describe`, in the order of the question.
@@ -129,6 +134,7 @@ impl Answer {
                 Answer::StreamsHeartbeat(Box::new(StreamsHeartbeatAnswer { error: told, ..Default::default() }))
             }
             Answer::DescribeStreams(_) => Answer::DescribeStreams(Err((told, None))),
+            Answer::Share(_) => Answer::Share(ShareAnswer::Error(told, None)),
             Answer::Leave(_) => Answer::Leave(LeaveAnswer { error: told, members: Vec::new() }),
             Answer::Describe(groups) => {
                 Answer::Describe(groups.into_iter().map(|group| DescribedGroup::failed(group.group_id, told)).collect())

@@ -11,6 +11,7 @@ use crate::classic::{ClassicGroup, GroupTurn};
 use crate::consumer::{ConsumerEntry, ConsumerGroup, ConsumerRecord};
 use crate::offsets::{OffsetAndMetadata, Offsets, PendingOffsets};
 use crate::room::Room;
+use crate::share::{ShareGroup, ShareRecord};
 use crate::streams::{StreamsGroup, StreamsRecord};
 use crate::timers::Timer;
 use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup, Timeout};
@@ -26,6 +27,8 @@ pub struct GroupCoordinator {
     pub(crate) consumers: BTreeMap<Str, ConsumerGroup>,
     /// Streams groups. Their ids are in neither of the other maps.
     pub(crate) streams: BTreeMap<Str, StreamsGroup>,
+    /// Share groups. Their ids are in none of the other maps.
+    pub(crate) shares: BTreeMap<Str, ShareGroup>,
     pub(crate) offsets: Offsets,
     pub(crate) pending: PendingOffsets,
     /// About what the groups' names take, and the consumer and streams groups.
@@ -48,6 +51,7 @@ impl GroupCoordinator {
         }
         self.consumers.iter().for_each(|(id, group)| turn.resume_consumers(id, group));
         self.streams.iter().for_each(|(id, group)| turn.resume_streams(id, group));
+        self.shares.iter().for_each(|(id, group)| turn.resume_share(id, group));
         soft
     }
 
@@ -66,9 +70,14 @@ impl GroupCoordinator {
         self.streams.get(group_id)
     }
 
+    /// A share group.
+    pub fn share_group(&self, group_id: &str) -> Option<&ShareGroup> {
+        self.shares.get(group_id)
+    }
+
     /// How many groups there are.
     pub fn group_count(&self) -> usize {
-        self.groups.len() + self.consumers.len() + self.streams.len()
+        self.groups.len() + self.consumers.len() + self.streams.len() + self.shares.len()
     }
 
     /// About how many bytes the offsets take, with the names of all groups.
@@ -116,7 +125,9 @@ impl Ledger for GroupCoordinator {
             Command::DescribeConsumers(command) => turn.describe_consumers(ticket, command),
             Command::StreamsHeartbeat(command) => turn.streams_heartbeat(ticket, &command),
             Command::DescribeStreams(group_id) => turn.describe_streams(ticket, &group_id),
+            Command::Share(group_id, command) => turn.share_command(ticket, &group_id, command),
             Command::TopicsChanged(names) => {
+                turn.share_topics_changed(&names);
                 turn.streams_topics_changed(&names);
                 turn.topics_changed(ticket, &names);
             }
@@ -126,7 +137,10 @@ impl Ledger for GroupCoordinator {
             Command::CommitOffsets(command) => turn.commit_offsets(ticket, command),
             Command::FetchOffsets(command) => turn.fetch_offsets(ticket, command),
             Command::DeleteOffsets(command) => turn.delete_offsets(ticket, command),
-            Command::TopicsDeleted(topics) => turn.topics_deleted(ticket, topics),
+            Command::TopicsDeleted(topics) => {
+                turn.find_deleted_share_topics();
+                turn.topics_deleted(ticket, topics);
+            }
             Command::EndTransaction { producer, coordinator_epoch, committed } => {
                 turn.out.records.push(GroupRecord::EndTransaction { producer, coordinator_epoch, committed });
                 turn.answer(ticket, Answer::Done(ErrorCode::None));
@@ -144,6 +158,7 @@ impl Ledger for GroupCoordinator {
                 let replaced = self.consumers.remove(key.group.as_str());
                 self.consumer_bytes -= replaced.map_or(0, |group| group.bytes());
                 self.remove_streams(&key.group);
+                self.remove_share(&key.group);
                 self.groups.insert(key.group.clone(), StoredGroup::from_value(value));
             }
             GroupRecord::GroupMetadata { key, value: None } => {
@@ -151,6 +166,7 @@ impl Ledger for GroupCoordinator {
             }
             GroupRecord::Consumer(record) => self.apply_consumer(record),
             GroupRecord::Streams(record) => self.apply_streams(record),
+            GroupRecord::Share(record) => self.apply_share(record),
             GroupRecord::OffsetCommit { key, value: Some(value) } => {
                 self.hold_group(&key.group);
                 let offset = OffsetAndMetadata::from_value(value, self.applied);
@@ -218,7 +234,8 @@ impl GroupCoordinator {
     fn hold_group(&mut self, group_id: &Str) {
         if !(self.groups.contains_key(group_id)
             || self.consumers.contains_key(group_id)
-            || self.streams.contains_key(group_id))
+            || self.streams.contains_key(group_id)
+            || self.shares.contains_key(group_id))
         {
             self.groups.insert(group_id.detached(), StoredGroup::default());
         }
@@ -242,6 +259,7 @@ impl GroupCoordinator {
             // A group that only committed offsets so far becomes this one.
             self.groups.remove(group_id);
             self.remove_streams(group_id);
+            self.remove_share(group_id);
         }
         let group = self.consumers.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
@@ -263,12 +281,43 @@ impl GroupCoordinator {
                 return;
             }
             self.groups.remove(group_id);
+            self.remove_share(group_id);
             self.consumer_bytes -= self.consumers.remove(group_id).map_or(0, |group| group.bytes());
         }
         let group = self.streams.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
         group.apply(record);
         self.consumer_bytes += group.bytes();
+    }
+
+    /// The same for a share group.
+    fn apply_share(&mut self, record: &ShareRecord) {
+        let group_id = record.group.as_str();
+        if record.removes_group() {
+            if self.remove_share(group_id) && self.has_offsets(group_id) {
+                self.groups.insert(record.group.clone(), StoredGroup::default());
+            }
+            return;
+        }
+        if !self.shares.contains_key(group_id) {
+            if record.is_tombstone() {
+                return;
+            }
+            self.groups.remove(group_id);
+            self.remove_streams(group_id);
+            self.consumer_bytes -= self.consumers.remove(group_id).map_or(0, |group| group.bytes());
+        }
+        let group = self.shares.entry(record.group.clone()).or_default();
+        self.consumer_bytes -= group.bytes();
+        record.apply_to(group);
+        self.consumer_bytes += group.bytes();
+    }
+
+    /// Removes a share group. Returns whether it existed.
+    fn remove_share(&mut self, group_id: &str) -> bool {
+        let removed = self.shares.remove(group_id);
+        self.consumer_bytes -= removed.as_ref().map_or(0, ShareGroup::bytes);
+        removed.is_some()
     }
 
     /// Removes a streams group. Returns whether it existed.
@@ -294,6 +343,8 @@ pub(crate) struct Turn<'a> {
     pub(crate) drafts: BTreeMap<Str, Option<ConsumerGroup>>,
     /// The same for streams groups.
     pub(crate) streams_drafts: BTreeMap<Str, Option<StreamsGroup>>,
+    /// The same for share groups.
+    pub(crate) share_drafts: BTreeMap<Str, Option<ShareGroup>>,
 }
 
 impl<'a> Turn<'a> {
@@ -307,7 +358,15 @@ impl<'a> Turn<'a> {
         // The log has what the last decision removed.
         soft.cleared_topics.clear();
         durable.share_usage(soft);
-        Turn { durable, soft, now, out: Decision::default(), drafts: BTreeMap::new(), streams_drafts: BTreeMap::new() }
+        Turn {
+            durable,
+            soft,
+            now,
+            out: Decision::default(),
+            drafts: BTreeMap::new(),
+            streams_drafts: BTreeMap::new(),
+            share_drafts: BTreeMap::new(),
+        }
     }
 
     fn fire(&mut self, timer: Timer) {
@@ -332,7 +391,13 @@ impl<'a> Turn<'a> {
             Timer::StreamsRevocation { group, member } => {
                 self.fence_streams_member(&group, &member, Timeout::Revocation)
             }
-            Timer::Cleanup => self.remove_expired(),
+            Timer::ShareSession { group, member } => self.fence_share_member(&group, &member),
+            Timer::ShareState(group_id) => self.reconcile_share_state(&group_id),
+            Timer::ShareTopicsDeleted(group_id) => self.forget_deleted_share_topics(&group_id),
+            Timer::Cleanup => {
+                self.find_deleted_share_topics();
+                self.remove_expired();
+            }
             Timer::Deletions => self.continue_deletions(),
             Timer::DeletedTopics => self.remove_deleted_topics(),
         }
@@ -348,6 +413,7 @@ impl<'a> Turn<'a> {
             || self.durable.groups.contains_key(group_id)
             || self.consumer_group(group_id).is_some()
             || self.streams_group(group_id).is_some()
+            || self.share_group(group_id).is_some()
     }
 
     /// May there be one group more?

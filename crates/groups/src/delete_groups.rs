@@ -95,6 +95,9 @@ impl Turn<'_> {
             let is_begun = self.soft.is_being_deleted(group_id);
             return Some(if is_begun { ErrorCode::None } else { ErrorCode::GroupIdNotFound });
         }
+        if self.share_group(group_id).is_some() {
+            return self.delete_share_group(group_id, room);
+        }
         let living = self.soft.groups.get(group_id.as_str());
         if living.is_some_and(|group| group.state() != GroupState::Empty) {
             return Some(ErrorCode::NonEmptyGroup);

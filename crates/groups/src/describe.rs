@@ -119,7 +119,7 @@ impl Turn<'_> {
                 ..DescribedGroup::failed(group_id, ErrorCode::None)
             },
             None => {
-                let is_other_type = self.consumer_group(&group_id).is_some() || self.streams_group(&group_id).is_some();
+                let is_other_type = self.has_group(&group_id);
                 DescribedGroup::missing(group_id, missing_is_error, is_other_type)
             }
         }

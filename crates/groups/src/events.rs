@@ -50,6 +50,13 @@ pub enum EventKind {
         /// Why it was raised.
         reason: RebalanceReason,
     },
+    /// A share group raised its epoch.
+    ShareRebalance {
+        /// The new epoch.
+        epoch: i32,
+        /// Why it was raised.
+        reason: RebalanceReason,
+    },
     /// A member was removed because it missed a deadline.
     MemberTimedOut(Timeout),
 }

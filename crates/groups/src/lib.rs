@@ -5,6 +5,7 @@
 //!                                        offsets/{commit,fetch,delete,expire}.rs  how far they have read
 //!                                        consumer/                                groups that the coordinator assigns
 //!                                        streams/                                 streams groups (KIP-1071)
+//!                                        share/                                   share groups (KIP-932)
 //!                                        {describe,list,delete_groups}.rs         what people ask
 //!  Record  ──> GroupCoordinator::apply ──> stored.rs, offsets/                    what survives
 //! ```
@@ -37,6 +38,7 @@ mod options;
 mod overview;
 mod record;
 mod room;
+mod share;
 mod soft;
 mod stored;
 mod streams;
@@ -69,6 +71,10 @@ pub use offsets::{
 };
 pub use options::GroupOptions;
 pub use record::{GroupRecord, Producer};
+pub use share::{
+    ShareAnswer, ShareAssignment, ShareCommand, ShareGroup, ShareHeartbeat, ShareMember, ShareOptions, ShareRecord,
+    StateChange, StateFailures, StateOrder,
+};
 pub use soft::Soft;
 pub use stored::{StoredGroup, StoredMember};
 pub use streams::{

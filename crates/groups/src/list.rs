@@ -18,6 +18,8 @@ pub enum GroupType {
     Consumer,
     /// The coordinator assigns the tasks of a topology (KIP-1071).
     Streams,
+    /// The members share partitions and acknowledge single records (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -27,6 +29,7 @@ impl GroupType {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
             GroupType::Streams => "streams",
+            GroupType::Share => "share",
         }
     }
 }
@@ -67,6 +70,9 @@ impl Turn<'_> {
         }
         if is_wanted(GroupType::Streams) {
             groups.extend(self.list_streams());
+        }
+        if is_wanted(GroupType::Share) {
+            groups.extend(self.durable.shares.keys().filter_map(|id| Some(self.durable.overview(self.soft, id)?.0)));
         }
         let states: BTreeSet<String> = command.states.iter().map(|state| state.trim().to_ascii_lowercase()).collect();
         groups.retain(|group: &ListedGroup| states.is_empty() || states.contains(&group.state.to_ascii_lowercase()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use types::Str;
 
-use crate::{ConsumerOptions, StreamsOptions};
+use crate::{ConsumerOptions, ShareOptions, StreamsOptions};
 
 /// The settings of a coordinator.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,6 +28,10 @@ pub struct GroupOptions {
     pub streams: StreamsOptions,
     /// The same for groups that have settings of their own.
     pub streams_of_group: Arc<BTreeMap<Str, StreamsOptions>>,
+    /// Share groups.
+    pub share: ShareOptions,
+    /// The same for groups that have settings of their own.
+    pub share_of_group: Arc<BTreeMap<Str, ShareOptions>>,
     /// The longest time a heartbeat of the consumer protocol with nothing to say is held, whatever its interval; 0 answers all
     /// at once. See `consumer::heartbeat`.
     pub consumer_heartbeat_hold_ms: i32,
@@ -72,6 +76,8 @@ impl Default for GroupOptions {
             consumer_of_group: Arc::default(),
             streams: StreamsOptions::default(),
             streams_of_group: Arc::default(),
+            share: ShareOptions::default(),
+            share_of_group: Arc::default(),
             consumer_heartbeat_hold_ms: 10_000,
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
@@ -92,6 +98,11 @@ impl GroupOptions {
     /// The settings of a group of the consumer protocol.
     pub(crate) fn of_group(&self, group_id: &str) -> &ConsumerOptions {
         self.consumer_of_group.get(group_id).unwrap_or(&self.consumer)
+    }
+
+    /// The settings of a share group.
+    pub(crate) fn of_share_group(&self, group_id: &str) -> &ShareOptions {
+        self.share_of_group.get(group_id).unwrap_or(&self.share)
     }
 
     /// The settings of a streams group.

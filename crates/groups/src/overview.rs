@@ -8,7 +8,7 @@ use crate::{GroupCoordinator, GroupType, ListedGroup, OffsetAndMetadata, Soft};
 impl GroupCoordinator {
     /// The ids of all groups.
     pub fn group_ids(&self) -> impl Iterator<Item = &Str> {
-        self.groups.keys().chain(self.consumers.keys()).chain(self.streams.keys())
+        self.groups.keys().chain(self.consumers.keys()).chain(self.streams.keys()).chain(self.shares.keys())
     }
 
     /// A group as ListGroups shows it, and the number of its members.
@@ -17,6 +17,8 @@ impl GroupCoordinator {
             (GroupType::Consumer, Str::from_static(CONSUMER), group.state().name(), group.len())
         } else if let Some(group) = self.streams.get(group_id) {
             (GroupType::Streams, Str::from_static(GroupType::Streams.name()), group.state().name(), group.len())
+        } else if let Some(group) = self.shares.get(group_id) {
+            (GroupType::Share, Str::from_static(GroupType::Share.name()), group.state(), group.members.len())
         } else {
             let stored = self.groups.get(group_id)?;
             let (state, protocol_type, members) = match soft.groups.get(group_id.as_str()) {

@@ -1,6 +1,6 @@
 //! `GroupRecord`: one entry of a partition of `__consumer_offsets`, as far as consumer groups and offsets care.
 //!
-//! Records of other kinds (share groups) are kept as they are and change nothing.
+//! Records of other kinds are kept as they are and change nothing.
 
 use bytes::Bytes;
 use records::{GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
@@ -8,6 +8,7 @@ use types::Str;
 
 use crate::consumer::ConsumerRecord;
 use crate::offsets::OffsetAndMetadata;
+use crate::share::ShareRecord;
 use crate::streams::StreamsRecord;
 
 /// Who writes in a transaction.
@@ -40,6 +41,8 @@ pub enum GroupRecord {
     Consumer(ConsumerRecord),
     /// A record of a streams group.
     Streams(StreamsRecord),
+    /// A record of a share group.
+    Share(ShareRecord),
     /// An offset that takes effect when its transaction commits: a record of a transactional batch of this producer.
     TransactionalOffsetCommit {
         /// Whose transaction it is.
@@ -117,6 +120,7 @@ impl GroupRecord {
             GroupRecord::GroupMetadata { key, .. } => Some(&key.group),
             GroupRecord::Consumer(record) => Some(&record.group),
             GroupRecord::Streams(record) => Some(&record.group),
+            GroupRecord::Share(record) => Some(&record.group),
             GroupRecord::EndTransaction { .. } | GroupRecord::Unknown { .. } => None,
         }
     }
@@ -136,6 +140,7 @@ impl GroupRecord {
                 }
                 GroupRecord::Consumer(record) => record.group.len() + record.entry.estimated_bytes(),
                 GroupRecord::Streams(record) => record.estimated_bytes(),
+                GroupRecord::Share(record) => record.estimated_bytes(),
                 GroupRecord::EndTransaction { .. } => 0,
                 GroupRecord::Unknown { key, value } => key.len() + value.as_ref().map_or(0, Bytes::len),
             }

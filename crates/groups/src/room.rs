@@ -1,5 +1,10 @@
 //! `Room`: what one decision may still write. Long work is cut into decisions that the log can take.
 
+use machine::for_newcomers;
+use types::ErrorCode;
+
+use crate::consumer::Refusal;
+use crate::coordinator::Turn;
 use crate::{GroupOptions, GroupRecord};
 
 /// What is left of the bytes that one decision may write.
@@ -24,6 +29,29 @@ impl Room {
         self.left = self.left.saturating_sub(size);
         self.is_untouched = false;
         true
+    }
+}
+
+impl Turn<'_> {
+    /// Checks the size of a group's records, and the growth of its memory. Joins leave some for existing members.
+    pub(crate) fn check_limits(&self, records: &[GroupRecord], growth: usize, is_join: bool) -> Result<(), Refusal> {
+        if records.iter().map(GroupRecord::estimated_bytes).sum::<usize>() > self.soft.options.max_record_bytes {
+            let message = "The records of the group are larger than message.max.bytes.";
+            return Err(Refusal::new(ErrorCode::UnknownServerError, message));
+        }
+        let limit = self.soft.options.max_member_bytes;
+        // Clients stop at the first code and retry at the second.
+        let (limit, code) = match is_join {
+            true => (for_newcomers(limit), ErrorCode::GroupMaxSizeReached),
+            false => (limit, ErrorCode::CoordinatorLoadInProgress),
+        };
+        if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > limit {
+            return Err(Refusal::new(
+                code,
+                "The memory limit for group members is reached (vltava.group.memory.bytes).",
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -11,6 +11,7 @@ use crate::consumer::{ConsumerHeartbeatAnswer, LivingMembers, NoTopics, Topics};
 use crate::delete_groups::Deletion;
 use crate::events::{Events, GroupEvent};
 use crate::offsets::DeletedTopic;
+use crate::share::LivingShare;
 use crate::streams::LivingStreams;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
@@ -36,6 +37,8 @@ pub struct Soft {
     pub(crate) stale_groups: BTreeSet<Str>,
     /// Streams groups with members.
     pub(crate) streams: BTreeMap<Str, LivingStreams>,
+    /// Share groups with members or an unfinished change of share state.
+    pub(crate) shares: BTreeMap<Str, LivingShare>,
     /// What the cluster has.
     pub(crate) topics: Topics,
     pub(crate) timers: Timers,
@@ -68,6 +71,7 @@ impl Soft {
             consumers: BTreeMap::new(),
             stale_groups: BTreeSet::new(),
             streams: BTreeMap::new(),
+            shares: BTreeMap::new(),
             topics: Topics::new(Arc::new(NoTopics)),
             timers,
             idle: BTreeSet::new(),
@@ -132,6 +136,8 @@ impl Soft {
             answers.extend(member.held.take().map(|ticket| (ticket, Answer::ConsumerHeartbeat(told))));
         }
         answers.extend(self.deletions.drain(..).map(Deletion::abandon));
+        let waiting = std::mem::take(&mut self.shares).into_values().filter_map(|group| group.waiting());
+        answers.extend(waiting.map(|ticket| (ticket, Answer::Done(code))));
         self.deleting = None;
         self.deleted_topics.clear();
         self.groups.clear();
@@ -145,7 +151,8 @@ impl Soft {
     /// How many requests wait for an answer: joins, syncs, held heartbeats and deletions.
     pub fn waiting(&self) -> usize {
         let held = self.consumers.values().flat_map(BTreeMap::values).filter(|member| member.held.is_some()).count();
-        self.groups.values().map(ClassicGroup::waiting).sum::<usize>() + held + self.deletions.len()
+        let of_shares = self.shares.values().filter_map(LivingShare::waiting).count();
+        self.groups.values().map(ClassicGroup::waiting).sum::<usize>() + of_shares + held + self.deletions.len()
     }
 
     /// Is a part of this group removed, and the rest about to be?

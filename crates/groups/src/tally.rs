@@ -20,6 +20,8 @@ pub struct Tally {
     pub targets_put_off: u64,
     /// Epochs that streams groups have started.
     pub streams_rebalances: u64,
+    /// Epochs that share groups have started.
+    pub share_rebalances: u64,
 }
 
 impl Tally {
@@ -36,6 +38,7 @@ impl Tally {
                     &mut self.consumer_rebalances
                 }
                 GroupRecord::Streams(record) if record.starts_epoch() => &mut self.streams_rebalances,
+                GroupRecord::Share(record) if record.starts_epoch() => &mut self.share_rebalances,
                 _ => continue,
             };
             *count += 1;

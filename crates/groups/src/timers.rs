@@ -28,6 +28,12 @@ pub(crate) enum Timer {
     StreamsSession { group: Str, member: Str },
     /// This member of a streams group has not revoked its tasks within its rebalance timeout.
     StreamsRevocation { group: Str, member: Str },
+    /// The session of this member of a share group has expired.
+    ShareSession { group: Str, member: Str },
+    /// The share state of this group is initialized or deleted where needed.
+    ShareState(Str),
+    /// This share group forgets the topics that were deleted.
+    ShareTopicsDeleted(Str),
     /// Expired offsets and abandoned groups are removed.
     Cleanup,
     /// The rest of the groups that are being deleted is removed.

@@ -22,6 +22,11 @@ impl Usage {
         self.member_bytes.get()
     }
 
+    /// The total behind [`Usage::offset_bytes`], to which share coordinators add their state.
+    pub fn offset_total(&self) -> &Total {
+        &self.offset_bytes
+    }
+
     /// About how many bytes committed offsets take, with the names of their groups.
     pub fn offset_bytes(&self) -> usize {
         self.offset_bytes.get()

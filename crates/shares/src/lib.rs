@@ -3,6 +3,7 @@
 //! The leader of a topic partition keeps the locks and delivery counts of each group in a share partition. It stores
 //! them as [`StateBatch`]es with the share coordinator. Membership and assignment are in the `groups` crate.
 
+pub mod coordinator;
 mod state_batch;
 
 pub use state_batch::{DeliveryState, StateBatch};

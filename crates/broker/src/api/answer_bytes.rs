@@ -26,7 +26,12 @@ pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: u
             2 * groups().offset_bytes().min(named * each)
         }
         OffsetFetch | ListGroups => 2 * groups().offset_bytes(),
-        DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe => 2 * groups().member_bytes(),
+        DescribeGroups | ConsumerGroupDescribe | StreamsGroupDescribe | ShareGroupDescribe => {
+            2 * groups().member_bytes()
+        }
+        // A group stores only the number of each partition.
+        DescribeShareGroupOffsets => (16 * groups().member_bytes())
+            .min(named.saturating_mul(node.cluster.image().partition_count() * NAMED_BYTES)),
         DescribeTransactions | ListTransactions => 2 * node.broker().markers.remembered().get(),
         DescribeActivity => request.downcast_ref().map_or(0, |it| describe_activity::response_bytes(node, it)),
         DescribeProducers => node.memory.logs.producer_bytes(),

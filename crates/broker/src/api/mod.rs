@@ -19,6 +19,7 @@ pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod security;
 mod serve;
+pub(crate) mod share_groups;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -137,11 +138,21 @@ rows! {
     ConsumerGroupHeartbeat => pipelined(groups::consumer_group_heartbeat::handle),
     ConsumerGroupDescribe => local(groups::consumer_group_describe::handle),
     DescribeTopicPartitions => local(topics::describe_topic_partitions::handle),
+    ShareGroupHeartbeat => local(share_groups::heartbeat::handle),
+    ShareGroupDescribe => local(share_groups::describe::handle),
     AddRaftVoter => forwarded(quorum::voters::add),
     RemoveRaftVoter => forwarded(quorum::voters::remove),
     UpdateRaftVoter => local(quorum::voters::update),
+    InitializeShareGroupState => local(share_groups::state::initialize),
+    ReadShareGroupState => local(share_groups::state::read),
+    WriteShareGroupState => local(share_groups::state::write),
+    DeleteShareGroupState => local(share_groups::state::delete),
+    ReadShareGroupStateSummary => local(share_groups::state::read_summary),
     StreamsGroupHeartbeat => local(groups::streams_group_heartbeat::handle),
     StreamsGroupDescribe => local(groups::streams_group_describe::handle),
+    DescribeShareGroupOffsets => local(share_groups::describe_offsets::handle),
+    AlterShareGroupOffsets => local(share_groups::alter_offsets::handle),
+    DeleteShareGroupOffsets => local(share_groups::delete_offsets::handle),
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 

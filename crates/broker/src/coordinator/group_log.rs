@@ -38,6 +38,10 @@ impl GroupLog {
                 let reason = reason.to_string();
                 info_up_to!(self.lines, MAX_LINES, now, target: "groups", group, epoch, member, reason, "rebalancing a streams group");
             }
+            EventKind::ShareRebalance { epoch, reason } => {
+                let reason = reason.to_string();
+                info_up_to!(self.lines, MAX_LINES, now, target: "groups", group, epoch, member, reason, "rebalancing a share group");
+            }
             EventKind::MemberTimedOut(timeout) => {
                 let reason = timeout.to_string();
                 info_up_to!(self.lines, MAX_LINES, now, target: "groups", group, member, reason, "removed a member that timed out");

@@ -2,13 +2,16 @@
 //!
 //! Offsets that are committed in a transaction stand in transactional batches, and its end is a control batch, as in any partition.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
 use bytes::Bytes;
-use groups::{Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, Soft, Tally, Topics};
+use groups::{
+    Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, ShareAnswer, ShareCommand, Soft, Tally,
+    Topics,
+};
 use machine::{Now, Ticket};
 use observe::Counter;
 use storage::Origin;
@@ -51,6 +54,7 @@ impl Hosted for GroupCoordinator {
             Command::Heartbeat(heartbeat) => &heartbeat.group_id,
             Command::ConsumerHeartbeat(heartbeat) => &heartbeat.group_id,
             Command::StreamsHeartbeat(heartbeat) => &heartbeat.group_id,
+            Command::Share(group_id, ShareCommand::Heartbeat(_)) => group_id,
             Command::FetchOffsets(fetch) => {
                 let parts =
                     fetch.groups.iter().flat_map(|it| [MEMBERS, OFFSETS].map(|kind| Part::of(kind, &it.group_id)));
@@ -116,8 +120,11 @@ impl Hosted for GroupCoordinator {
         soft.take_events().iter().for_each(|event| counts.log.event(event, now));
     }
 
-    fn carry_out(_: &Arc<Host<GroupCoordinator>>, _: Answer) {
-        unreachable!("groups give no orders");
+    fn carry_out(host: &Arc<Host<GroupCoordinator>>, order: Answer) {
+        let persister = host.world().persister.get().and_then(Weak::upgrade);
+        if let (Answer::Share(ShareAnswer::Order(order)), Some(persister)) = (order, persister) {
+            persister.accept(host.clone(), order);
+        }
     }
 }
 
@@ -130,6 +137,7 @@ pub(crate) struct GroupCounts {
     classic_rebalances: Counter,
     consumer_rebalances: Counter,
     streams_rebalances: Counter,
+    share_rebalances: Counter,
     /// A group has gone without its assignment since that was last said.
     lacks_memory: AtomicBool,
     pub(crate) log: GroupLog,
@@ -143,6 +151,7 @@ impl GroupCounts {
         self.classic_rebalances.add(tally.classic_rebalances);
         self.consumer_rebalances.add(tally.consumer_rebalances);
         self.streams_rebalances.add(tally.streams_rebalances);
+        self.share_rebalances.add(tally.share_rebalances);
         if tally.targets_put_off > 0 {
             self.lacks_memory.store(true, Ordering::Relaxed);
         }
@@ -159,7 +168,7 @@ impl GroupCounts {
     }
 
     /// Every count, under Kafka's name for what is counted.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 7] {
         [
             ("offset_commit", self.committed.value()),
             ("offset_expiration", self.expired.value()),
@@ -167,6 +176,7 @@ impl GroupCounts {
             ("group_completed_rebalance", self.classic_rebalances.value()),
             ("consumer_group_rebalance", self.consumer_rebalances.value()),
             ("streams_group_rebalance", self.streams_rebalances.value()),
+            ("share_group_rebalance", self.share_rebalances.value()),
         ]
     }
 }

@@ -154,6 +154,10 @@ impl<L: Hosted> Host<L> {
         self.partition.epoch_in(self.term)
     }
 
+    pub(super) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
     /// The number of the partition.
     pub(super) fn number(&self) -> i32 {
         self.partition.number()
@@ -203,9 +207,20 @@ impl<L: Hosted> Host<L> {
     }
 
     fn replay(&self) -> Result<(L, Uncommitted), String> {
+        let (start, end, mut tail) = (self.partition.log_start(), self.partition.log_end(), L::REPLAY_TAIL);
+        loop {
+            let from = end.saturating_sub(tail).max(start);
+            let replayed = self.replay_from(from)?;
+            if from == start || replayed.0.is_complete_from(from) {
+                return Ok(replayed);
+            }
+            tail = tail.saturating_mul(8);
+        }
+    }
+
+    fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
         let (mut uncommitted, committed) = (Uncommitted::default(), self.safe_end());
         let mut ledger = L::default();
-        let mut offset = self.partition.log_start();
         let end = self.partition.log_end();
         while offset < end {
             let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
@@ -221,6 +236,7 @@ impl<L: Hosted> Host<L> {
                 position += size;
                 if next > offset {
                     let records = L::decode(&whole).map_err(|error| error.to_string())?;
+                    ledger.start_batch(batch.header().base_offset());
                     records.iter().for_each(|record| ledger.apply(record));
                     if next > committed {
                         records.iter().for_each(|record| uncommitted.wrote(L::writes(record), next));
@@ -329,10 +345,12 @@ impl<L: Hosted> Host<L> {
         let Phase::Ready(ready) = &mut state.phase else { return };
         let (ledger, soft) = &mut **ready;
         let decision = decide(ledger, soft);
+        let base_offset = self.partition.log_end();
         match self.append(&decision.records, terms) {
             Ok(()) => {
                 if !decision.records.is_empty() {
                     state.refusals = 0;
+                    ledger.start_batch(base_offset);
                 }
                 decision.records.iter().for_each(|record| ledger.apply(record));
                 ledger.count(soft, &self.counted.decisions);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use machine::{Ledger, Now, Ticket};
 use observe::Summary;
 use storage::{Origin, VerificationGuard};
-use types::ErrorCode;
+use types::{ErrorCode, Offset};
 
 use super::host::Host;
 use super::uncommitted::Part;
@@ -32,6 +32,16 @@ pub(crate) trait Hosted:
 
     /// What it holds, for the log.
     const HOLDS: &'static str;
+    /// The number of records at the log's end that a load tries first; see [`Hosted::is_complete_from`].
+    const REPLAY_TAIL: Offset = Offset::MAX;
+
+    /// Called before the records of a batch are applied.
+    fn start_batch(&mut self, _base_offset: Offset) {}
+
+    /// Whether a replay from this offset, after the log start offset, has rebuilt the whole state.
+    fn is_complete_from(&self, _offset: Offset) -> bool {
+        false
+    }
 
     /// Does it take this command while its ISR is below `min.insync.replicas`? A write fails then.
     fn takes_below_min_isr(command: &Self::Command) -> bool;

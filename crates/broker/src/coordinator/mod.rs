@@ -1,5 +1,5 @@
 //! Coordinators: one ledger for each partition of an internal topic that this node leads. Groups live in `__consumer_offsets`,
-//! transactions in `__transaction_state`.
+//! transactions in `__transaction_state`, the state of share partitions in `__share_group_state`.
 //!
 //! ```text
 //!  handler ── ask(key, command) ──▶ host of the key's partition: decide ─▶ append ─▶ apply
@@ -15,9 +15,11 @@ mod host;
 mod hosted;
 mod markers;
 mod options;
+mod persister;
 mod place;
 mod rebalances;
 mod remote_markers;
+mod share_state;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -27,7 +29,8 @@ mod uncommitted;
 pub(crate) use host::Asked;
 pub(crate) use hosted::{Hosted, Terms};
 pub(crate) use markers::{Marker, MarkerWriter, Written};
-pub(crate) use options::{group_options, transaction_options};
+pub(crate) use options::{group_options, share_coordinator_options, transaction_options};
+pub(crate) use persister::Persister;
 pub(crate) use place::partition_of;
 pub(crate) use topics::ClusterTopics;
 
@@ -53,6 +56,8 @@ use hosted::Counted;
 pub(crate) type GroupCoordinators = Coordinators<GroupCoordinator>;
 /// All transaction coordinators of the node.
 pub(crate) type TransactionCoordinators = Coordinators<TransactionCoordinator>;
+/// All share coordinators of the node.
+pub(crate) type ShareCoordinators = Coordinators<shares::coordinator::ShareCoordinator>;
 
 /// All coordinators of one kind.
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use config::Settings;
-use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, StreamsOptions};
+use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, ShareOptions, StreamsOptions};
 use metadata::{ClusterImage, ConfigResource};
+use shares::coordinator::CoordinatorOptions;
 use transactions::TransactionOptions;
 use types::Str;
 
@@ -32,6 +33,10 @@ pub(crate) fn group_options(settings: &Settings, live: &LiveConfig, image: &Clus
         streams: streams_options(settings, &of_node),
         streams_of_group: Arc::new(
             configured.iter().map(|(name, own)| (Str::clone(name), streams_options(settings, own))).collect(),
+        ),
+        share: share_options(settings, &of_node),
+        share_of_group: Arc::new(
+            configured.iter().map(|(name, own)| (Str::clone(name), share_options(settings, own))).collect(),
         ),
         offset_metadata_max_bytes: settings.get_int("offset.metadata.max.bytes") as usize,
         offsets_retention_ms: i64::from(settings.get_int("offsets.retention.minutes")) * 60_000,
@@ -81,6 +86,33 @@ fn streams_options(settings: &Settings, own: &config::GroupOptions) -> StreamsOp
         standby_replicas: standbys as usize,
         max_group_size: max_size as usize,
     }
+}
+
+/// The settings of a share group, within the broker's bounds.
+fn share_options(settings: &Settings, own: &config::GroupOptions) -> ShareOptions {
+    let within = |value: i32, key: &str| {
+        let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));
+        value.clamp(bound("min"), bound("max").max(bound("min")))
+    };
+    let mut options = ShareOptions::default();
+    options.session_timeout_ms = within(own.share_session_timeout_ms, "session.timeout.ms");
+    options.heartbeat_interval_ms = within(own.share_heartbeat_interval_ms, "heartbeat.interval.ms");
+    options.assignment_interval_ms = within(own.share_assignment_interval_ms, "assignment.interval.ms");
+    options.max_retry_backoff_ms = settings.get_int("group.share.initialize.retry.interval.ms");
+    options.max_group_size =
+        settings.get_int("group.share.max.size").min(settings.get_int("vltava.max.group.members")) as usize;
+    options
+}
+
+/// The settings of share coordinators.
+pub(crate) fn share_coordinator_options(settings: &Settings) -> CoordinatorOptions {
+    let mut options = CoordinatorOptions::default();
+    options.updates_per_snapshot = settings.get_int("share.coordinator.snapshot.update.records.per.snapshot") as usize;
+    options.cold_snapshot_interval_ms = settings.get_long("share.coordinator.cold.partition.snapshot.interval.ms");
+    options.prune_interval_ms = settings.get_long("share.coordinator.state.topic.prune.interval.ms");
+    options.max_record_bytes = settings.get_int("message.max.bytes") as usize;
+    options.max_bytes = settings.get_long("vltava.offset.memory.bytes") as usize;
+    options
 }
 
 /// The settings of transaction coordinators, at this level of `transaction.version`.

@@ -34,9 +34,9 @@ impl Rebalances {
     pub(super) fn add(&self, event: &GroupEvent, now: Duration) {
         let (epoch, reason) = match event.kind {
             EventKind::ClassicRebalance { generation, reason } => (generation.saturating_add(1), reason),
-            EventKind::ConsumerRebalance { epoch, reason } | EventKind::StreamsRebalance { epoch, reason } => {
-                (epoch, reason)
-            }
+            EventKind::ConsumerRebalance { epoch, reason }
+            | EventKind::StreamsRebalance { epoch, reason }
+            | EventKind::ShareRebalance { epoch, reason } => (epoch, reason),
             EventKind::NewGeneration { .. } | EventKind::MemberTimedOut(_) => return,
         };
         let group_id = Str::from(shortened(&event.group_id));

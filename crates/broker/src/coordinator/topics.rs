@@ -1,23 +1,32 @@
 //! What groups see of the node: the cluster's topics, always those of the last image that was published, and what all groups take.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use groups::{TopicFacts, TopicView, Usage};
 use metadata::ClusterImage;
+use shares::coordinator::PartitionView;
 use types::{Str, Uuid};
+
+use super::Persister;
 
 /// A window on the cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterTopics {
     image: ArcSwap<ClusterImage>,
     usage: Usage,
+    /// Carries out the orders of share groups.
+    pub(super) persister: OnceLock<Weak<Persister>>,
 }
 
 impl ClusterTopics {
     /// A window that shows nothing yet.
     pub(crate) fn new() -> ClusterTopics {
-        ClusterTopics { image: ArcSwap::from_pointee(ClusterImage::new()), usage: Usage::default() }
+        ClusterTopics {
+            image: ArcSwap::from_pointee(ClusterImage::new()),
+            usage: Usage::default(),
+            persister: OnceLock::new(),
+        }
     }
 
     /// What the groups of the node take together.
@@ -28,6 +37,12 @@ impl ClusterTopics {
     /// Shows another image.
     pub(crate) fn show(&self, image: Arc<ClusterImage>) {
         self.image.store(image);
+    }
+}
+
+impl PartitionView for ClusterTopics {
+    fn has_partition(&self, topic_id: Uuid, partition: i32) -> bool {
+        self.image.load().topic_by_id(topic_id).is_some_and(|topic| topic.partitions.contains_key(&partition))
     }
 }
 

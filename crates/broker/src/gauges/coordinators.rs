@@ -11,13 +11,14 @@ use super::rates::Rates;
 use crate::node::Node;
 
 /// What members of groups ask for, and what they commit.
-const OF_GROUPS: [ApiKey; 8] = [
+const OF_GROUPS: [ApiKey; 9] = [
     ApiKey::JoinGroup,
     ApiKey::SyncGroup,
     ApiKey::Heartbeat,
     ApiKey::LeaveGroup,
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::StreamsGroupHeartbeat,
+    ApiKey::ShareGroupHeartbeat,
     ApiKey::OffsetCommit,
     ApiKey::TxnOffsetCommit,
 ];
@@ -46,15 +47,22 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         let labels = [("state", state.name())];
         page.gauge(&format!("{GROUP}_streams_group_count"), &labels, census.streams_in(state) as f64);
     }
-    for (protocol, count) in
-        [("classic", census.classic()), ("consumer", census.consumer()), ("streams", census.streams())]
-    {
+    for (state, count) in [("Empty", census.empty_share), ("Stable", census.share - census.empty_share), ("Dead", 0)] {
+        page.gauge(&format!("{GROUP}_share_group_count"), &[("state", state)], count as f64);
+    }
+    for (protocol, count) in [
+        ("classic", census.classic()),
+        ("consumer", census.consumer()),
+        ("streams", census.streams()),
+        ("share", census.share),
+    ] {
         page.gauge(&format!("{GROUP}_group_count"), &[("protocol", protocol)], count as f64);
     }
     for (protocol, count) in [
         ("classic", census.classic_members),
         ("consumer", census.consumer_members),
         ("streams", census.streams_members),
+        ("share", census.share_members),
     ] {
         page.gauge("vltava_groups_members", &[("protocol", protocol)], count as f64);
     }
@@ -72,6 +80,18 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
     page.gauge(&format!("{GROUP}_event_queue_size"), &[], 0.0);
     percentiles(&format!("{GROUP}_event_queue_time_ms"), &Summary::default(), page);
     percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
+}
+
+pub(super) fn share_state(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
+    const GROUP: &str = "kafka_server_share_coordinator_metrics";
+    let coordinators = &node.broker().persister.coordinators;
+    for (phase, count) in coordinators.phases() {
+        page.gauge(&format!("{GROUP}_num_partitions"), &[("state", phase)], count as f64);
+    }
+    let writes = coordinators.counted().decisions.value();
+    page.counter(&format!("{GROUP}_write_total"), &[], writes);
+    rates.print(&format!("{GROUP}_write_rate"), &[], now, writes, page);
+    load_times(GROUP, &coordinators.counted().loads, page);
 }
 
 /// Prints times as Kafka's coordinators do: each measure is a name.

@@ -59,6 +59,7 @@ impl Printer {
             partitions::topics(node, page);
             coordinators::groups(node, &self.rates, now, page);
             coordinators::transactions(node, page);
+            coordinators::share_state(node, &self.rates, now, page);
             directories::print(node, &all, page);
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);

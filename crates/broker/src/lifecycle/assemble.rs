@@ -21,8 +21,10 @@ use crate::authorization::Authorization;
 use crate::cluster::Cluster;
 use crate::compaction::Compaction;
 use crate::controller_link::ControllerLink;
-use crate::coordinator::{ClusterTopics, GroupCoordinators, MarkerWriter, TransactionCoordinators};
-use crate::coordinator::{group_options, transaction_options};
+use crate::coordinator::{
+    ClusterTopics, GroupCoordinators, MarkerWriter, Persister, ShareCoordinators, TransactionCoordinators,
+};
+use crate::coordinator::{group_options, share_coordinator_options, transaction_options};
 use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
@@ -151,10 +153,13 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
     let partitions = Arc::new(Partitions::with_lease(node.detector.lease.clone()));
     let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
+    let topics = Arc::new(ClusterTopics::new());
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
-    let groups =
-        Arc::new(GroupCoordinators::new(of_groups, Arc::new(ClusterTopics::new()), clock.clone(), commit_timeout));
+    let groups = Arc::new(GroupCoordinators::new(of_groups, topics.clone(), clock.clone(), commit_timeout));
     let brokers = || BrokerClient::new(peers.clone(), cluster.clone(), settings);
+    let write_timeout = tasks::millis(settings.get_int("share.coordinator.write.timeout.ms"));
+    let share_state = ShareCoordinators::new(share_coordinator_options(settings), topics, clock.clone(), write_timeout);
+    let persister = Persister::new(share_state, node.id, cluster.clone(), brokers(), background.clone());
     let markers = Arc::new(MarkerWriter::new(
         partitions.clone(),
         groups.clone(),
@@ -208,6 +213,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         groups,
         transactions: Arc::new(transactions),
         markers,
+        persister,
         coordinators: brokers(),
         scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),
         compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
@@ -253,6 +259,7 @@ fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partiti
         throttles: broker.throttles.clone(),
         groups: broker.groups.clone(),
         transactions: broker.transactions.clone(),
+        share_state: broker.persister.coordinators.clone(),
         log_memory: node.memory.logs.clone(),
     });
     Publisher {

@@ -51,6 +51,8 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     let (groups, transactions) = (broker.groups.clone(), broker.transactions.clone());
     group.spawn(async move { groups.keep_time().await });
     group.spawn(async move { transactions.keep_time().await });
+    let share_state = broker.persister.coordinators.clone();
+    group.spawn(async move { share_state.keep_time().await });
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
     group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));

@@ -12,10 +12,15 @@ use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage};
 use replication::LeaderView;
 use storage::LogMemory;
-use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, NodeId, TRANSACTION_STATE, TopicPartition, Uuid};
+use types::{
+    CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, NodeId, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition, Uuid,
+};
 
 use super::topic_config::TopicConfig;
-use crate::coordinator::{GroupCoordinators, TransactionCoordinators, group_options, transaction_options};
+use crate::coordinator::{
+    GroupCoordinators, ShareCoordinators, TransactionCoordinators, group_options, share_coordinator_options,
+    transaction_options,
+};
 use crate::directories::{Directories, Place, is_electable};
 use crate::fetchers::Fetchers;
 use crate::live_config::LiveConfig;
@@ -34,6 +39,7 @@ pub(crate) struct ReplicaPublisher {
     pub(crate) throttles: Arc<Throttles>,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
+    pub(crate) share_state: Arc<ShareCoordinators>,
     pub(crate) log_memory: LogMemory,
 }
 
@@ -70,6 +76,7 @@ impl ReplicaPublisher {
             let settings = live.settings(&self.settings);
             self.throttles.reconfigure(&settings);
             self.fetchers.reconfigure(&settings);
+            self.share_state.set_options(share_coordinator_options(&settings));
         }
         // An upgrade of `metadata.version` can introduce directory assignments.
         let mut is_report_due = !changes.features.is_empty();
@@ -106,6 +113,7 @@ impl ReplicaPublisher {
             deleted.map(|change| DeletedTopic { name: change.name.clone(), topic_id: change.id }).collect();
         if !deleted.is_empty() {
             self.groups.topics_deleted(&deleted);
+            self.share_state.topics_deleted(&deleted);
         }
     }
 
@@ -235,6 +243,7 @@ impl ReplicaPublisher {
         match (partition.topic_name(), new_term) {
             (CONSUMER_OFFSETS, Some(term)) => self.groups.lead(partition.clone(), term),
             (TRANSACTION_STATE, Some(term)) => self.transactions.lead(partition.clone(), term),
+            (SHARE_GROUP_STATE, Some(term)) => self.share_state.lead(partition.clone(), term),
             _ => {}
         }
     }
@@ -243,6 +252,7 @@ impl ReplicaPublisher {
         match (partition.become_follower(leader, epoch), partition.topic_name()) {
             (true, CONSUMER_OFFSETS) => self.groups.resign(partition.number()),
             (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
+            (true, SHARE_GROUP_STATE) => self.share_state.resign(partition.number()),
             _ => {}
         }
         let is_online =

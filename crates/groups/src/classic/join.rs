@@ -160,7 +160,10 @@ impl Turn<'_> {
         } else if command.member_id.is_empty() && command.new_member_id.len() > i16::MAX as usize {
             // Made of a client id that is as long as it can be. No answer and no record could name the member.
             Err(ErrorCode::InvalidRequest)
-        } else if command.protocol_type.len() > MOST_TYPE_BYTES || self.has_streams_members(&command.group_id) {
+        } else if command.protocol_type.len() > MOST_TYPE_BYTES
+            || self.has_streams_members(&command.group_id)
+            || self.share_group(&command.group_id).is_some()
+        {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if self.soft.is_being_deleted(&command.group_id) {
             Err(ErrorCode::CoordinatorLoadInProgress)

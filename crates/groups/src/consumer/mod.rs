@@ -48,6 +48,8 @@ pub(crate) use living::LivingMembers;
 pub use member::{ClassicMember, ConsumerMember, MemberState};
 pub(crate) use offsets::HeldSince;
 pub use options::{ConsumerOptions, MigrationPolicy};
+pub(crate) use pace::Pace;
+pub(crate) use partitions::collect;
 pub use partitions::{HeldPartitions, Partitions};
 pub use record::{ConsumerEntry, ConsumerRecord};
 pub use regex::{ResolvedRegex, Viewer};

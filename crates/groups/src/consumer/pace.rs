@@ -29,12 +29,12 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// The member has heard something new, or has said it.
-    pub(super) fn changed(&mut self, now: Now) {
+    pub(crate) fn changed(&mut self, now: Now) {
         self.eager_until = now.after_ms(EAGER_MS);
     }
 
     /// The interval that the member, one of so many, is told now.
-    pub(super) fn tell(&mut self, now: Now, configured_ms: i32, members: usize) -> i32 {
+    pub(crate) fn tell(&mut self, now: Now, configured_ms: i32, members: usize) -> i32 {
         let members = i32::try_from(members).unwrap_or(i32::MAX);
         let eager_ms = members.saturating_mul(EAGER_INTERVAL_PER_MEMBER_MS).max(EAGER_INTERVAL_MS);
         let is_eager = now.monotonic < self.eager_until;

@@ -44,7 +44,7 @@ impl<'a> Turn<'a> {
         if self.consumer_group(group_id).is_some() {
             return Ok((self.draft(group_id), false));
         }
-        if self.streams_group(group_id).is_some() {
+        if self.streams_group(group_id).is_some() || self.share_group(group_id).is_some() {
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a consumer group.")));
         }
         if !joins {

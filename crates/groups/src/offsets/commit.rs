@@ -161,6 +161,9 @@ impl Turn<'_> {
         if let Some(streams) = self.streams_group(&command.group_id) {
             return Ok(streams.check_commit(command)?.map(Held::Tasks));
         }
+        if self.share_group(&command.group_id).is_some() {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
         self.check_classic_commit(command).map(|()| None)
     }
 

@@ -56,7 +56,9 @@ impl Turn<'_> {
             Some(group) if group.state() != GroupState::Empty && !group.uses_consumer_protocol() => {
                 Err(ErrorCode::NonEmptyGroup)
             }
-            None if !self.has_group(group_id) => Err(ErrorCode::GroupIdNotFound),
+            None if !self.has_group(group_id) || self.share_group(group_id).is_some() => {
+                Err(ErrorCode::GroupIdNotFound)
+            }
             _ => Ok(()),
         }
     }

@@ -96,7 +96,8 @@ impl Turn<'_> {
         if self.soft.is_being_deleted(group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
-        if !joins || self.streams_group(group_id).is_some() || self.consumer_group(group_id).is_some() {
+        let is_other_type = self.consumer_group(group_id).is_some() || self.share_group(group_id).is_some();
+        if !joins || self.streams_group(group_id).is_some() || is_other_type {
             return self.streams_draft(group_id);
         }
         let mut draft = Draft::new(group_id.detached(), StreamsGroup::default());

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine::for_newcomers;
 use types::{ErrorCode, Str};
 
 use super::group::{Basis, StreamsGroup};
@@ -79,28 +78,13 @@ impl Turn<'_> {
         }
     }
 
-    /// Adds a draft's records to the decision. Joins leave some memory for the tasks of existing members.
+    /// Adds a draft's records to the decision.
     pub(super) fn commit_streams(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
         if draft.records.is_empty() {
             return Ok(());
         }
-        if draft.records.iter().map(GroupRecord::estimated_bytes).sum::<usize>() > self.soft.options.max_record_bytes {
-            let message = "The records of the group are larger than message.max.bytes.";
-            return Err(Refusal::new(ErrorCode::UnknownServerError, message));
-        }
         let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
-        let limit = self.soft.options.max_member_bytes;
-        // Clients stop at the first code and retry at the second.
-        let (limit, code) = match is_join {
-            true => (for_newcomers(limit), ErrorCode::GroupMaxSizeReached),
-            false => (limit, ErrorCode::CoordinatorLoadInProgress),
-        };
-        if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > limit {
-            return Err(Refusal::new(
-                code,
-                "The memory limit for group members is reached (vltava.group.memory.bytes).",
-            ));
-        }
+        self.check_limits(&draft.records, growth, is_join)?;
         if let Some((reason, member_id)) = &draft.rebalance {
             let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
             self.soft.events.push(&draft.id, Some(member_id), event);

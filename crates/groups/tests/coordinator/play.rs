@@ -144,7 +144,9 @@ fn record_words(record: &GroupRecord) -> String {
             let leader = value.leader.as_deref().unwrap_or("nobody");
             format!("{} generation {} led by {leader} of {members:?}", key.group, value.generation)
         }
-        GroupRecord::Consumer(_) | GroupRecord::Streams(_) | GroupRecord::Unknown { .. } => "something else".to_owned(),
+        GroupRecord::Consumer(_) | GroupRecord::Streams(_) | GroupRecord::Share(_) | GroupRecord::Unknown { .. } => {
+            "something else".to_owned()
+        }
     }
 }
 
@@ -193,6 +195,7 @@ fn answer_words(answer: &Answer) -> String {
         Answer::List(Err(code)) => code.to_string(),
         Answer::ConsumerHeartbeat(answer) => answer.error.to_string(),
         Answer::StreamsHeartbeat(answer) => answer.error.to_string(),
+        Answer::Share(answer) => format!("{answer:?}"),
         Answer::DescribeStreams(group) => format!("{group:?}"),
         Answer::DescribeConsumers(groups) => {
             let words = groups.iter().map(|group| format!("{} {}", group.group_id, group.error));

@@ -15,7 +15,7 @@ pub(super) fn start(context: &Context, group_id: &str, command: Command) -> Resu
 }
 
 /// Asks the coordinator of a group and waits for its answer.
-pub(super) async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
+pub(crate) async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     match start(context, group_id, command)?.answer().await {
         Answer::Done(code) if !code.is_none() => Err(code),
         answer => Ok(answer),
@@ -23,7 +23,7 @@ pub(super) async fn ask(context: &Context, group_id: &str, command: Command) -> 
 }
 
 /// The answer was not of the kind that the command has: it cannot happen, and is an error of ours if it does.
-pub(super) const UNEXPECTED: ErrorCode = ErrorCode::UnknownServerError;
+pub(crate) const UNEXPECTED: ErrorCode = ErrorCode::UnknownServerError;
 
 /// Is the consumer protocol served here? Its feature is finalised, and the configuration does not leave it out.
 pub(super) fn serves_consumer_protocol(context: &Context) -> bool {

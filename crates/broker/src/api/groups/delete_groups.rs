@@ -1,4 +1,4 @@
-//! DeleteGroups (42), versions 0–2: removes empty groups and their offsets. Authorization: Delete on each group.
+//! DeleteGroups (42), versions 0–3: removes empty groups and their offsets. Authorization: Delete on each group.
 
 use groups::{Answer, Command, DeleteGroups};
 use security::{Operation, Resource};
@@ -7,6 +7,7 @@ use wire::delete_groups_response::Result as Deleted;
 use wire::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use super::ask;
+use crate::api::share_groups;
 use crate::api::together::{AT_ONCE, together};
 use crate::request::Context;
 
@@ -20,15 +21,17 @@ pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> De
 }
 
 async fn delete(context: &Context, group_id: Str) -> Deleted {
-    let code = if context.allows(Operation::Delete, Resource::group(&group_id)) {
+    let code = if !context.allows(Operation::Delete, Resource::group(&group_id)) {
+        ErrorCode::GroupAuthorizationFailed
+    } else if let Err(code) = share_groups::ask::delete_state(context, &group_id).await {
+        code
+    } else {
         let command = Command::DeleteGroups(DeleteGroups { group_ids: vec![group_id.clone()] });
         match ask::ask(context, &group_id, command).await {
             Ok(Answer::DeleteGroups(deleted)) => deleted.first().map_or(ask::UNEXPECTED, |group| group.error),
             Ok(_) => ask::UNEXPECTED,
             Err(code) => code,
         }
-    } else {
-        ErrorCode::GroupAuthorizationFailed
     };
     Deleted { group_id, error_code: code.code(), ..Deleted::default() }
 }

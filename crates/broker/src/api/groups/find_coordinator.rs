@@ -1,13 +1,13 @@
-//! FindCoordinator (10), versions 0–6: which node coordinates a group or a transactional id.
+//! FindCoordinator (10), versions 0–6: which node coordinates a group, a transactional id or a share partition.
 //!
 //! Behaviour: the topic of the coordinators is made when the first one is looked for. Version notes: 1+ key types; 4+ several keys.
-//! Authorization: Describe on the group or the transactional id.
-//! Skipped: share groups (2): a clear error instead of one that clients retry for ever.
+//! Authorization: Describe on the group or the transactional id; ClusterAction for a share partition (version 6+).
 
 use std::time::Duration;
 
 use security::{Operation, Resource};
-use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE};
+use shares::coordinator::ShareKey;
+use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::find_coordinator_response::Coordinator;
 use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
@@ -19,6 +19,7 @@ use crate::tasks;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
 /// librdkafka's minimum interval between two lookups of a group coordinator.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// That interval, plus the time that a busy client needs to notice a disconnect.
@@ -85,6 +86,11 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
             return Err((ErrorCode::TransactionalIdAuthorizationFailed, message));
         }
         TRANSACTION => TRANSACTION_STATE,
+        SHARE if context.version() >= 6 => {
+            context.require_cluster_action().map_err(|code| (code, "only brokers may find a share coordinator"))?;
+            ShareKey::parse(key).ok_or((ErrorCode::InvalidRequest, "the key must be group:topicId:partition"))?;
+            SHARE_GROUP_STATE
+        }
         _ => return Err((ErrorCode::InvalidRequest, "this coordinator type is not supported")),
     };
     let node = &context.node;

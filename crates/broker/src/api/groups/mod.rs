@@ -1,6 +1,6 @@
 //! Consumer groups and their offsets.
 
-mod ask;
+pub(super) mod ask;
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
 pub(crate) mod delete_groups;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
 use observe::Seldom;
-use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE};
+use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
 use wire::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
 
@@ -97,6 +97,19 @@ pub(crate) fn topic(node: &Node, name: &str) -> Topic {
                 ("cleanup.policy", "compact".to_owned()),
                 ("min.insync.replicas", number("transaction.state.log.min.isr").to_string()),
                 ("segment.bytes", number("transaction.state.log.segment.bytes").to_string()),
+            ],
+        ),
+        // The share coordinator prunes this topic itself. Retention or compaction would lose state.
+        SHARE_GROUP_STATE => (
+            number("share.coordinator.state.topic.num.partitions"),
+            number("share.coordinator.state.topic.replication.factor"),
+            vec![
+                ("cleanup.policy", "delete".to_owned()),
+                ("compression.type", "producer".to_owned()),
+                ("min.insync.replicas", number("share.coordinator.state.topic.min.isr").to_string()),
+                ("retention.bytes", "-1".to_owned()),
+                ("retention.ms", "-1".to_owned()),
+                ("segment.bytes", number("share.coordinator.state.topic.segment.bytes").to_string()),
             ],
         ),
         // A broker's own defaults count where they are set; otherwise the controller's do.

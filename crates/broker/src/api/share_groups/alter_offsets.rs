@@ -1,0 +1,68 @@
+//! AlterShareGroupOffsets (91), version 0: sets the start offsets of an empty share group, and clears the state of its
+//! records. A group that does not exist is created.
+//!
+//! Authorization: Read on the group and on each topic.
+
+use std::collections::BTreeMap;
+
+use groups::ShareCommand;
+use security::{Operation, Resource};
+use types::{ErrorCode, NO_OFFSET, Offset, Str, Uuid};
+use wire::alter_share_group_offsets_request::Topic;
+use wire::alter_share_group_offsets_response::{Partition, Response};
+use wire::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+
+use super::ask::{self, Error};
+use crate::request::Context;
+
+const NO_STATE_TOPIC: &str =
+    "Cannot create __share_group_state. Check share.coordinator.state.topic.replication.factor.";
+
+pub(crate) async fn handle(context: Context, request: AlterShareGroupOffsetsRequest) -> AlterShareGroupOffsetsResponse {
+    match alter(&context, &request).await {
+        Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err((code, error_message)) => {
+            AlterShareGroupOffsetsResponse { error_code: code.code(), error_message, ..Default::default() }
+        }
+    }
+}
+
+async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
+    ask::check(context, Operation::Read, &request.group_id)?;
+    let mut offsets = BTreeMap::new();
+    let mut responses: Vec<_> = request.topics.iter().map(|topic| check_topic(context, topic, &mut offsets)).collect();
+    if !offsets.is_empty() && !ask::create_state_topic(context).await {
+        return Err((ErrorCode::CoordinatorNotAvailable, Some(Str::from_static(NO_STATE_TOPIC))));
+    }
+    let failures = ask::change(context, &request.group_id, ShareCommand::AlterOffsets(offsets)).await?;
+    for topic in &mut responses {
+        for partition in &mut topic.partitions {
+            if let Some(code) = failures.get(&(topic.topic_id, partition.partition_index)) {
+                partition.error_code = code.code();
+            }
+        }
+    }
+    Ok(responses)
+}
+
+/// Adds the valid partitions to `offsets`.
+fn check_topic(context: &Context, topic: &Topic, offsets: &mut BTreeMap<(Uuid, i32), Offset>) -> Response {
+    let (image, is_allowed) =
+        (context.node.cluster.image(), context.allows(Operation::Read, Resource::topic(&topic.topic_name)));
+    let found = image.topic(&topic.topic_name).filter(|_| is_allowed);
+    let topic_id = found.map_or(Uuid::ZERO, |it| it.id);
+    let partitions = topic.partitions.iter().map(|it| {
+        let code = if !is_allowed {
+            ErrorCode::TopicAuthorizationFailed
+        } else if !found.is_some_and(|topic| topic.partitions.contains_key(&it.partition_index)) {
+            ErrorCode::UnknownTopicOrPartition
+        } else if it.start_offset < NO_OFFSET {
+            ErrorCode::InvalidRequest
+        } else {
+            offsets.insert((topic_id, it.partition_index), it.start_offset);
+            ErrorCode::None
+        };
+        Partition { partition_index: it.partition_index, error_code: code.code(), ..Partition::default() }
+    });
+    Response { topic_name: topic.topic_name.clone(), topic_id, partitions: partitions.collect(), ..Response::default() }
+}

@@ -1,0 +1,51 @@
+//! DeleteShareGroupOffsets (92), version 0: deletes the state that an empty share group has for some topics.
+//!
+//! Authorization: Delete on the group, Read on each topic.
+
+use groups::ShareCommand;
+use security::{Operation, Resource};
+use types::{ErrorCode, Str, Uuid};
+use wire::delete_share_group_offsets_response::Response;
+use wire::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
+
+use super::ask::{self, Error};
+use crate::request::Context;
+
+const NO_OFFSETS: Str = Str::from_static("There is no offset information to delete.");
+
+pub(crate) async fn handle(
+    context: Context,
+    request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    match delete(&context, &request).await {
+        Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err((code, error_message)) => {
+            DeleteShareGroupOffsetsResponse { error_code: code.code(), error_message, ..Default::default() }
+        }
+    }
+}
+
+async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
+    ask::check(context, Operation::Delete, &request.group_id)?;
+    let ids: Vec<_> = request.topics.iter().map(|topic| topic_id(context, &topic.topic_name)).collect();
+    let command = ShareCommand::DeleteOffsets(Some(ids.iter().flatten().copied().collect()));
+    let failures = ask::change(context, &request.group_id, command).await?;
+    let responses = request.topics.iter().zip(ids).map(|(topic, id)| {
+        let failure = id.ok().and_then(|id| failures.range((id, 0)..=(id, i32::MAX)).next()).map(|(_, code)| *code);
+        Response {
+            topic_name: topic.topic_name.clone(),
+            topic_id: id.unwrap_or(Uuid::ZERO),
+            error_code: id.err().or(failure).map_or(0, ErrorCode::code),
+            error_message: (failure == Some(ErrorCode::UnknownTopicOrPartition)).then_some(NO_OFFSETS),
+            ..Response::default()
+        }
+    });
+    Ok(responses.collect())
+}
+
+fn topic_id(context: &Context, name: &str) -> Result<Uuid, ErrorCode> {
+    if !context.allows(Operation::Read, Resource::topic(name)) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    context.node.cluster.image().topic(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)
+}

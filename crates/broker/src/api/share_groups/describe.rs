@@ -1,0 +1,78 @@
+//! ShareGroupDescribe (77), version 1: share groups with their members.
+//!
+//! Authorization: Describe on each group, and on every topic that its members read.
+
+use groups::{ShareGroup, ShareMember};
+use metadata::ClusterImage;
+use security::{Operation, Resource};
+use types::{ErrorCode, Str};
+use wire::share_group_describe_response::{Assignment, Group, Member, TopicPartition};
+use wire::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+
+use super::ask::{self, Error};
+use crate::api::once::once;
+use crate::api::together::{AT_ONCE, together};
+use crate::request::Context;
+
+pub(crate) async fn handle(context: Context, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
+    let named = once(&request.group_ids, |group_id| group_id.as_str());
+    let mut groups = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let descriptions: Vec<_> = some.iter().map(|&group_id| describe(&context, group_id)).collect();
+        for (result, &group_id) in together(descriptions).await.into_iter().zip(some) {
+            let group = match result {
+                Ok(group) if request.include_authorized_operations => {
+                    Group { authorized_operations: context.allowed_bits(Resource::group(group_id)), ..group }
+                }
+                Ok(group) => group,
+                Err((code, error_message)) => Group { error_code: code.code(), error_message, ..Group::default() },
+            };
+            groups.push(Group { group_id: group_id.clone(), ..group });
+        }
+    }
+    ShareGroupDescribeResponse { groups, ..Default::default() }
+}
+
+async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
+    ask::check(context, Operation::Describe, group_id)?;
+    let group = ask::group(context, group_id).await?;
+    let image = context.node.cluster.image();
+    let members: Vec<_> = group.members.iter().map(|(id, it)| member(&image, &group, id, it)).collect();
+    let assigned = members.iter().flat_map(|it| &it.assignment.topic_partitions).map(|topic| &topic.topic_name);
+    let mut read = members.iter().flat_map(|it| &it.subscribed_topic_names).chain(assigned);
+    if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
+        let message = "The group reads topics that the client is not authorized to describe.";
+        return Err((ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message))));
+    }
+    Ok(Group {
+        group_state: Str::from_static(group.state()),
+        group_epoch: group.epoch,
+        assignment_epoch: group.target_epoch,
+        assignor_name: Str::from_static("simple"),
+        members,
+        ..Group::default()
+    })
+}
+
+fn member(image: &ClusterImage, group: &ShareGroup, id: &Str, member: &ShareMember) -> Member {
+    let assignment = group.assignments.get(id).cloned().unwrap_or_default();
+    let topics = assignment.partitions.iter().filter_map(|(&topic_id, numbers)| {
+        let topic_name = image.topic_by_id(topic_id)?.name.clone();
+        Some(TopicPartition {
+            topic_id,
+            topic_name,
+            partitions: numbers.iter().copied().collect(),
+            ..Default::default()
+        })
+    });
+    Member {
+        member_id: id.clone(),
+        rack_id: member.rack_id.clone(),
+        member_epoch: assignment.epoch,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: member.topics.iter().cloned().collect(),
+        assignment: Assignment { topic_partitions: topics.collect(), ..Default::default() },
+        ..Member::default()
+    }
+}

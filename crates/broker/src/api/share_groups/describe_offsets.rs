@@ -1,0 +1,106 @@
+//! DescribeShareGroupOffsets (90), versions 0–1: the start offsets of share groups. A partition without state has -1.
+//!
+//! Version notes: 1 adds the lag, which is the number of offsets that are not finished (KIP-1226).
+//! Authorization: Describe on each group and topic. Without a list of topics, the others are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use security::{Operation, Resource};
+use shares::coordinator::ShareKey;
+use types::{ErrorCode, NO_OFFSET, Str, Uuid};
+use wire::describe_share_group_offsets_request as request;
+use wire::describe_share_group_offsets_response::{Group, Partition, Topic};
+use wire::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+
+use super::ask::{self, Error};
+use super::latest_offsets::latest_offsets;
+use crate::api::once::once;
+use crate::request::Context;
+
+pub(crate) async fn handle(
+    context: Context,
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let mut groups = Vec::new();
+    for asked in once(&request.groups, |group| group.group_id.as_str()) {
+        let group_id = asked.group_id.clone();
+        groups.push(match requested(&context, asked).await {
+            Ok(topics) => Group { group_id, topics, ..Group::default() },
+            Err((code, error_message)) => {
+                Group { group_id, error_code: code.code(), error_message, ..Group::default() }
+            }
+        });
+    }
+    fill_in(&context, &mut groups).await;
+    DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+}
+
+/// The topics and partitions of the response, without offsets.
+async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topic>, Error> {
+    ask::check(context, Operation::Describe, &asked.group_id)?;
+    if let Some(topics) = &asked.topics {
+        let mut named = BTreeMap::<&Str, BTreeSet<i32>>::new();
+        topics.iter().for_each(|it| named.entry(&it.topic_name).or_default().extend(&it.partitions));
+        return Ok(named.iter().map(|(name, numbers)| topic(context, name, numbers)).collect());
+    }
+    let group = match ask::group(context, &asked.group_id).await {
+        Err((ErrorCode::GroupIdNotFound, _)) => return Ok(Vec::new()),
+        result => result?,
+    };
+    let image = context.node.cluster.image();
+    let named = group.initialized().iter().filter_map(|(&id, numbers)| Some((&image.topic_by_id(id)?.name, numbers)));
+    let visible = named.filter(|(name, _)| context.would_allow(Operation::Describe, Resource::topic(name)));
+    Ok(visible.map(|(name, numbers)| topic(context, name, numbers)).collect())
+}
+
+fn topic(context: &Context, name: &Str, numbers: &BTreeSet<i32>) -> Topic {
+    let (topic_id, code) = match context.allows(Operation::Describe, Resource::topic(name)) {
+        true => (context.node.cluster.image().topic(name).map_or(Uuid::ZERO, |it| it.id), ErrorCode::None),
+        false => (Uuid::ZERO, ErrorCode::TopicAuthorizationFailed),
+    };
+    let unknown = Partition { start_offset: NO_OFFSET, error_code: code.code(), ..Partition::default() };
+    let partitions = numbers.iter().map(|&partition_index| Partition { partition_index, ..unknown.clone() });
+    Topic { topic_name: name.clone(), topic_id, partitions: partitions.collect(), ..Topic::default() }
+}
+
+/// The partitions that exist and may be described, with their keys.
+fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, Vec<(Uuid, &'a mut Partition)>) {
+    let (image, mut keys, mut partitions) = (context.node.cluster.image(), Vec::new(), Vec::new());
+    for group in groups {
+        for topic in &mut group.topics {
+            let Some(found) = image.topic_by_id(topic.topic_id) else { continue };
+            for it in topic.partitions.iter_mut().filter(|it| found.partitions.contains_key(&it.partition_index)) {
+                keys.push(ShareKey {
+                    group: group.group_id.clone(),
+                    topic_id: found.id,
+                    partition: it.partition_index,
+                });
+                partitions.push((found.id, it));
+            }
+        }
+    }
+    (keys, partitions)
+}
+
+async fn fill_in(context: &Context, groups: &mut [Group]) {
+    let (keys, partitions) = existing(context, groups);
+    let summaries = context.node.broker().persister.summaries(keys).await;
+    let mut lagging = Vec::new();
+    for ((topic_id, partition), summary) in partitions.into_iter().zip(summaries) {
+        match summary {
+            Ok(state) => {
+                (partition.start_offset, partition.leader_epoch) = (state.start_offset, state.leader_epoch.max(0));
+                if context.version() >= 1 && state.start_offset >= 0 && state.complete_count >= 0 {
+                    let finished = state.start_offset.saturating_add(state.complete_count.into());
+                    lagging.push(((topic_id, partition.partition_index), finished, partition));
+                }
+            }
+            Err(code) => partition.error_code = code.code(),
+        }
+    }
+    let wanted = lagging.iter().map(|it| it.0).collect();
+    let latest = latest_offsets(&context.node, wanted).await;
+    for (place, finished, partition) in lagging {
+        partition.lag = latest.get(&place).map_or(-1, |end| end.saturating_sub(finished).max(0));
+    }
+}

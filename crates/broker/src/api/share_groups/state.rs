@@ -1,0 +1,115 @@
+//! The share coordinator's APIs, which only brokers call: InitializeShareGroupState (83), ReadShareGroupState (84),
+//! WriteShareGroupState (85), DeleteShareGroupState (86) and ReadShareGroupStateSummary (87).
+//!
+//! Version notes: 1 of Write and ReadSummary has the number of finished records (KIP-1226).
+//! Authorization: ClusterAction on the cluster.
+
+use std::collections::BTreeSet;
+
+use shares::coordinator::{Operation, ShareKey, ShareState};
+use shares::{decode_batches, encode_batches};
+use types::{ErrorCode, Str, Uuid};
+use wire::{
+    delete_share_group_state_response as deleted, initialize_share_group_state_response as initialized,
+    read_share_group_state_response as was_read, read_share_group_state_summary_response as summarized,
+    write_share_group_state_response as written,
+};
+
+use crate::api::together::{AT_ONCE, together};
+use crate::request::Context;
+
+/// The five APIs have one shape. They differ in the operation for a partition, and in the fields of its result.
+macro_rules! handler {
+    ($name:ident($request:ident) -> $module:ident::$response:ident,
+     |$asked:ident| $operation:expr,
+     |$state:pat_param| { $($field:ident: $value:expr),* }) => {
+        pub(crate) async fn $name(context: Context, request: wire::$request) -> $module::$response {
+            let mut operations = Vec::new();
+            for topic in &request.topics {
+                operations.extend(topic.partitions.iter().map(|$asked| (topic.topic_id, $asked.partition, $operation)));
+            }
+            let mut states = run_all(&context, &request.group_id, operations).await.into_iter();
+            let results = request.topics.iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|it| it.partition).zip(&mut states).map(|it| match it {
+                    (partition, Ok($state)) => $module::Partition { partition, $($field: $value,)* ..Default::default() },
+                    (partition, Err(code)) => $module::Partition { partition, error_code: code.code(), ..Default::default() },
+                });
+                $module::Result { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
+            });
+            $module::$response { results: results.collect(), ..Default::default() }
+        }
+    };
+}
+
+handler! {
+    initialize(InitializeShareGroupStateRequest) -> initialized::InitializeShareGroupStateResponse,
+    |it| Some(Operation::Initialize { state_epoch: it.state_epoch, start_offset: it.start_offset }),
+    |_| {}
+}
+
+handler! {
+    read(ReadShareGroupStateRequest) -> was_read::ReadShareGroupStateResponse,
+    |it| Some(Operation::Read(it.leader_epoch)),
+    |state| {
+        state_epoch: state.state_epoch,
+        start_offset: state.start_offset,
+        state_batches: encode_batches!(state.batches, was_read)
+    }
+}
+
+handler! {
+    write(WriteShareGroupStateRequest) -> written::WriteShareGroupStateResponse,
+    |it| decode_batches!(it.state_batches).map(|batches| Operation::Write(ShareState {
+        state_epoch: it.state_epoch,
+        leader_epoch: it.leader_epoch,
+        start_offset: it.start_offset,
+        complete_count: it.delivery_complete_count,
+        batches,
+    })),
+    |_| {}
+}
+
+handler! {
+    delete(DeleteShareGroupStateRequest) -> deleted::DeleteShareGroupStateResponse,
+    |it| Some(Operation::Delete),
+    |_| {}
+}
+
+handler! {
+    read_summary(ReadShareGroupStateSummaryRequest) -> summarized::ReadShareGroupStateSummaryResponse,
+    |it| Some(Operation::Summary),
+    |state| {
+        state_epoch: state.state_epoch,
+        leader_epoch: state.leader_epoch.max(0),
+        start_offset: state.start_offset,
+        delivery_complete_count: state.complete_count
+    }
+}
+
+/// The results are in the order of the operations. `None` stands for an invalid one.
+async fn run_all(
+    context: &Context,
+    group: &Str,
+    operations: Vec<(Uuid, i32, Option<Operation>)>,
+) -> Vec<Result<ShareState, ErrorCode>> {
+    if let Err(code) = context.require_cluster_action() {
+        return vec![Err(code); operations.len()];
+    }
+    let (mut results, mut started, mut were_read) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (topic_id, partition, operation) in operations {
+        // Repeated reads would multiply the size of the response. The caller retries them.
+        let is_repeated = matches!(operation, Some(Operation::Read(_))) && !were_read.insert((topic_id, partition));
+        let operation = if is_repeated {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        } else {
+            operation.ok_or(ErrorCode::InvalidRequest)
+        };
+        let key = ShareKey { group: group.clone(), topic_id, partition };
+        started.push(async move { context.node.broker().persister.serve(key, operation?).await });
+        if started.len() == AT_ONCE {
+            results.extend(together(std::mem::take(&mut started)).await);
+        }
+    }
+    results.extend(together(started).await);
+    results
+}

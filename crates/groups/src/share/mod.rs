@@ -1,0 +1,26 @@
+//! Share groups (KIP-932): membership and assignment. The delivery state is in the `shares` crate.
+//!
+//! ```text
+//!  heartbeat.rs ─▶ epoch + 1 ─▶ assignor.rs ─▶ the member gets its target at once
+//!  state.rs     ─▶ an order to the driver: initialize or delete share state ─▶ its result
+//!  offsets.rs   ─▶ the same orders, for administrators
+//!  records ◀── turn.rs        record.rs, group.rs: the durable state
+//! ```
+//!
+//! A partition is assigned only after its share state is initialized. Members may share a partition, so there is no
+//! revocation step.
+
+mod assignor;
+mod command;
+mod group;
+mod heartbeat;
+mod offsets;
+mod record;
+mod state;
+mod turn;
+
+pub use command::{ShareAnswer, ShareCommand, ShareHeartbeat, ShareOptions};
+pub use group::{ShareAssignment, ShareGroup, ShareMember};
+pub use record::ShareRecord;
+pub use state::{StateChange, StateFailures, StateOrder};
+pub(crate) use turn::LivingShare;

@@ -1,0 +1,140 @@
+//! Drafts of share groups within a decision, and the in-memory state of an active group.
+
+use std::sync::Arc;
+
+use types::{ErrorCode, Str};
+
+use super::group::{ShareGroup, StateTopics};
+use super::record::{Entry, ShareRecord};
+use super::state::PendingOrder;
+use crate::consumer::{Pace, Refusal};
+use crate::coordinator::Turn;
+use crate::timers::Timer;
+use crate::{EventKind, GroupRecord, RebalanceReason, Topics};
+
+/// The epoch of a new group, as in Kafka. The first assignment has the next one.
+const INITIAL_EPOCH: i32 = 1;
+
+/// The in-memory state of a group that has members or an unfinished change of share state.
+#[derive(Debug, Default)]
+pub(crate) struct LivingShare {
+    pub(super) pace: Pace,
+    /// False if the topics or the initialized partitions may have changed since the last heartbeat.
+    pub(super) is_current: bool,
+    pub(super) pending: Option<PendingOrder>,
+    /// Failed orders in a row.
+    pub(super) failures: u32,
+}
+
+/// A copy of a group to which the records of the current decision are applied at once.
+pub(super) struct Draft {
+    pub(super) id: Str,
+    pub(super) group: ShareGroup,
+    pub(super) records: Vec<GroupRecord>,
+    /// Why the epoch was raised, and by which member.
+    pub(super) rebalance: Option<(RebalanceReason, Str)>,
+}
+
+impl Draft {
+    fn new(id: Str, group: ShareGroup) -> Draft {
+        Draft { id, group, records: Vec::new(), rebalance: None }
+    }
+
+    pub(super) fn write(&mut self, entry: Entry) {
+        self.group.apply(&entry);
+        self.records.push(GroupRecord::Share(ShareRecord { group: self.id.clone(), entry }));
+    }
+
+    pub(super) fn bump_epoch(&mut self, topics: &Topics) {
+        let epoch = self.group.epoch.max(self.group.target_epoch).max(INITIAL_EPOCH).saturating_add(1);
+        self.write(Entry::Group(Some((epoch, topics.hash_of(self.group.subscribed_topics())))));
+    }
+
+    /// Writes the state topics if `change` changes them.
+    pub(super) fn change_topics(&mut self, change: impl FnOnce(&mut StateTopics)) {
+        let mut topics = StateTopics::clone(&self.group.topics);
+        change(&mut topics);
+        if topics != *self.group.topics {
+            self.write(Entry::Topics(Some(Arc::new(topics))));
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// A share group, with the changes of this decision.
+    pub(crate) fn share_group(&self, group_id: &str) -> Option<&ShareGroup> {
+        match self.share_drafts.get(group_id) {
+            Some(changed) => changed.as_ref(),
+            None => self.durable.shares.get(group_id),
+        }
+    }
+
+    /// A draft of an existing group.
+    pub(super) fn share_draft(&self, group_id: &str) -> Result<Draft, Refusal> {
+        match self.durable.shares.get_key_value(group_id).zip(self.share_group(group_id)) {
+            Some(((id, _), group)) => Ok(Draft::new(id.clone(), group.clone())),
+            None if self.has_group(group_id) => {
+                Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a share group.")))
+            }
+            None => Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Share group {group_id} not found."))),
+        }
+    }
+
+    /// A draft of an existing or a new group. A group of another type is never converted.
+    pub(super) fn open_share(&self, group_id: &Str) -> Result<Draft, Refusal> {
+        if self.soft.is_being_deleted(group_id) {
+            Err(ErrorCode::CoordinatorLoadInProgress.into())
+        } else if self.has_group(group_id) {
+            self.share_draft(group_id)
+        } else if self.has_room_for_group() {
+            Ok(Draft::new(group_id.detached(), ShareGroup::default()))
+        } else {
+            Err(Refusal::new(ErrorCode::PolicyViolation, "The limit for groups is reached. Delete unused groups."))
+        }
+    }
+
+    /// Adds a draft's records to the decision.
+    pub(super) fn commit_share(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
+        if draft.records.is_empty() {
+            return Ok(());
+        }
+        let growth = draft.group.bytes().saturating_sub(self.share_group(&draft.id).map_or(0, ShareGroup::bytes));
+        self.check_limits(&draft.records, growth, is_join)?;
+        if let Some((reason, member_id)) = &draft.rebalance {
+            let event = EventKind::ShareRebalance { epoch: draft.group.epoch, reason: *reason };
+            self.soft.events.push(&draft.id, Some(member_id), event);
+        }
+        self.out.records.append(&mut draft.records);
+        self.share_drafts.insert(draft.id, Some(draft.group));
+        Ok(())
+    }
+
+    /// Starts the timers of a group that was loaded from the log.
+    pub(crate) fn resume_share(&mut self, group_id: &Str, group: &ShareGroup) {
+        group.members.keys().for_each(|member_id| self.restart_share_session(group_id, member_id));
+        if !group.members.is_empty() || !group.topics.deleting.is_empty() {
+            self.recheck_share(group_id);
+        }
+    }
+
+    pub(super) fn restart_share_session(&mut self, group_id: &Str, member_id: &Str) {
+        let timeout_ms = self.soft.options.of_share_group(group_id).session_timeout_ms;
+        let timer = Timer::ShareSession { group: group_id.clone(), member: member_id.clone() };
+        self.soft.timers.schedule(timer, self.now.after_ms(timeout_ms.into()));
+    }
+
+    /// Compares the group's share state with its topics now, and its targets at the next heartbeat.
+    pub(super) fn recheck_share(&mut self, group_id: &Str) {
+        self.soft.shares.entry(group_id.clone()).or_default().is_current = false;
+        self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.monotonic);
+    }
+
+    pub(crate) fn share_topics_changed(&mut self, names: &[Str]) {
+        for (group_id, group) in &self.durable.shares {
+            let subscribed = group.subscribed_topics();
+            if !subscribed.is_empty() && names.iter().any(|name| subscribed.contains(name)) {
+                self.recheck_share(group_id);
+            }
+        }
+    }
+}

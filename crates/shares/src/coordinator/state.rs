@@ -1,0 +1,143 @@
+//! The key and the stored state of a share partition, and how updates are merged into it.
+
+use std::collections::BinaryHeap;
+use std::fmt;
+
+use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
+
+use crate::StateBatch;
+
+/// Names a share partition. Its text form selects the coordinator.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ShareKey {
+    /// The share group.
+    pub group: Str,
+    /// The topic.
+    pub topic_id: Uuid,
+    /// The partition of the topic.
+    pub partition: i32,
+}
+
+impl ShareKey {
+    /// Parses `group:topicId:partition`. The group may contain colons.
+    pub fn parse(text: &str) -> Option<ShareKey> {
+        let mut parts = text.rsplitn(3, ':');
+        let (partition, topic_id) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let group = parts.next().filter(|group| !group.trim().is_empty())?;
+        Some(ShareKey { group: group.into(), topic_id, partition })
+    }
+}
+
+impl fmt::Display for ShareKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
+    }
+}
+
+/// The state of a share partition, or a change to it. The default is that of a key without state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareState {
+    /// The group epoch at which the state was initialized or reset.
+    pub state_epoch: i32,
+    /// The epoch of the last partition leader that read the state.
+    pub leader_epoch: LeaderEpoch,
+    /// All records before it are finished; -1 until a leader has chosen it.
+    pub start_offset: Offset,
+    /// The number of finished records from the start offset on; -1 if unknown.
+    pub complete_count: i32,
+    /// The states of records from the start offset on.
+    pub batches: Vec<StateBatch>,
+}
+
+impl Default for ShareState {
+    fn default() -> Self {
+        ShareState {
+            state_epoch: 0,
+            leader_epoch: NO_EPOCH,
+            start_offset: NO_OFFSET,
+            complete_count: -1,
+            batches: Vec::new(),
+        }
+    }
+}
+
+impl ShareState {
+    /// The state after a change. Nothing moves backwards, so a repeated or late write is harmless.
+    pub(super) fn updated(&self, change: &ShareState) -> ShareState {
+        let header = self.header_after(change);
+        ShareState { batches: merge(&self.batches, &change.batches, header.start_offset), ..header }
+    }
+
+    /// The same without batches.
+    pub(super) fn header_after(&self, change: &ShareState) -> ShareState {
+        let is_late = (0..self.start_offset).contains(&change.start_offset);
+        ShareState {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch.max(change.leader_epoch),
+            start_offset: self.start_offset.max(change.start_offset),
+            complete_count: if is_late { self.complete_count } else { change.complete_count },
+            batches: Vec::new(),
+        }
+    }
+}
+
+/// Combines batches into sorted, disjoint ones from `start_offset` on. Where they overlap, the higher delivery count
+/// wins, then the higher state. Equal neighbours are joined.
+pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Vec<StateBatch> {
+    let mut sorted: Vec<_> = old.iter().chain(new).filter(|batch| batch.last_offset >= start_offset).collect();
+    sorted.sort_by_key(|batch| batch.first_offset);
+    let mut coming = sorted.into_iter().peekable();
+    let (mut begun, mut merged, mut at) = (BinaryHeap::new(), Vec::<StateBatch>::new(), start_offset);
+    loop {
+        while let Some(batch) = coming.next_if(|batch| batch.first_offset <= at) {
+            begun.push((batch.delivery_count, batch.state, batch.last_offset));
+        }
+        while begun.peek().is_some_and(|&(_, _, last)| last < at) {
+            begun.pop();
+        }
+        let next_first = coming.peek().map(|batch| batch.first_offset);
+        let Some(&(delivery_count, state, last)) = begun.peek() else {
+            let Some(first) = next_first else { return merged };
+            at = first;
+            continue;
+        };
+        let last_offset = next_first.map_or(last, |first| last.min(first - 1));
+        match merged.last_mut() {
+            Some(it) if (it.last_offset + 1, it.state, it.delivery_count) == (at, state, delivery_count) => {
+                it.last_offset = last_offset;
+            }
+            _ => merged.push(StateBatch { first_offset: at, last_offset, state, delivery_count }),
+        }
+        let Some(next) = last_offset.checked_add(1) else { return merged };
+        at = next;
+    }
+}
+
+/// Converts state batches into one of the generated structs of requests and records, which have the same fields.
+#[macro_export]
+macro_rules! encode_batches {
+    ($batches:expr, $module:ident) => {
+        Vec::from_iter($batches.iter().map(|it| $module::StateBatche {
+            first_offset: it.first_offset,
+            last_offset: it.last_offset,
+            delivery_state: it.state.id(),
+            delivery_count: it.delivery_count,
+            ..Default::default()
+        }))
+    };
+}
+
+/// The reverse of [`encode_batches`]; `None` if a batch has an unknown state.
+#[macro_export]
+macro_rules! decode_batches {
+    ($batches:expr) => {
+        Option::<Vec<_>>::from_iter($batches.iter().map(|it| {
+            $crate::DeliveryState::from_id(it.delivery_state).map(|state| $crate::StateBatch {
+                first_offset: it.first_offset,
+                last_offset: it.last_offset,
+                state,
+                delivery_count: it.delivery_count,
+            })
+        }))
+    };
+}
