@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Apache Kafka's Java client copies a topic in transactions while its only broker is killed again and again.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/copier/check.py
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/copier/check.py
 
 With AGAINST=kafka the broker is Apache Kafka's. The client lives through all of it: see `Copier.java`, which also says what has come of it.
 """

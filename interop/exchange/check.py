@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One data directory, used by Apache Kafka and Vltava in turns, with the same server.properties.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/exchange/check.py
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/exchange/check.py
 
 Each turn finds everything that the turns before have left, goes on with it (appends, commits, transactions that were open or decided and not
 ended, members of groups), and stops, cleanly or by kill -9. After each turn of Vltava, Apache Kafka's kafka-dump-log reads every file and its

@@ -66,8 +66,7 @@ def check(member: Member) -> None:
     words = ["cluster", "check-migration", "--timeout-ms", TIMEOUT_SECONDS * 1000]
     found = vltava(*words, "--bootstrap-server", member.address, code=3)
     plug_ins = {f"{key} names {name} (nodes: 1)" for key, name in PLUG_INS.items()}
-    others = {"listener INTERNAL uses Kerberos (GSSAPI) (nodes: 1)", "share groups exist: queue",
-              "topics use tiered storage: archive",
+    others = {"listener INTERNAL uses Kerberos (GSSAPI) (nodes: 1)", "topics use tiered storage: archive",
               "remote.log.storage.system.enable is true (nodes: 1)"}
     expect("the differing problems", {finding["problem"] for finding in found["findings"]} ^ (plug_ins | others), set())
     expect("every finding has a remedy", all(finding["remedy"] for finding in found["findings"]), True)

@@ -21,6 +21,12 @@ transaction.state.log.num.partitions=3
 group.initial.rebalance.delay.ms=0
 group.consumer.min.heartbeat.interval.ms=500
 group.consumer.heartbeat.interval.ms=500
+share.coordinator.state.topic.num.partitions=3
+group.share.min.heartbeat.interval.ms=500
+group.share.heartbeat.interval.ms=500
+group.share.min.record.lock.duration.ms=5000
+group.share.record.lock.duration.ms=5000
+group.share.delivery.count.limit=10
 broker.heartbeat.interval.ms=500
 # An Apache Kafka controller lets a restarted broker register only after its old session has expired.
 broker.session.timeout.ms=5000

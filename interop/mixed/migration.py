@@ -24,6 +24,7 @@ import protocol
 from load import Load, test_binary
 from members import SCRAM, Member, Shape, make_stores, vltava
 from nodes import LOGS, TIMEOUT_SECONDS, CheckError, Kind, Tools, chosen, eventually, expect
+from share_load import ShareLoad
 
 WAIT = ["--wait", TIMEOUT_SECONDS]
 PARTITIONS = [f"{topic}-{number}" for topic in ["t", "copy"] for number in range(3)]
@@ -72,12 +73,19 @@ class Migration:
     def admin(self, *words: object, code: int = 0) -> dict[str, Any]:
         return vltava(*words, "--bootstrap-server", self.servers, code=code)
 
+    def levels(self) -> dict[str, int]:
+        return {feature["name"]: feature["level"] for feature in self.admin("features", "describe")["features"]}
+
     def run(self, variant: Variant) -> None:
         with self.step("Apache Kafka formats and starts all nodes"):
             self.start(variant.shape)
             load = Load(self.servers, variant.with_librdkafka, LOGS / f"{self.name}-clients.log")
             self.cleanup.callback(load.close)
+            levels = self.levels()
+            queue = ShareLoad(self.servers, has_dead_letters=levels["share.version"] >= 2)
+            self.cleanup.callback(queue.close)
             load.await_running()
+            queue.expect_progress()
         with self.step("check-migration finds no obstacle"):
             self.check(variant.shape)
         for kind in [Kind.VLTAVA, Kind.KAFKA]:
@@ -91,6 +99,13 @@ class Migration:
                 with self.step(f"{member} becomes {kind.value}, with controller {leader} active"):
                     self.replace(member, kind)
                     load.expect_progress()
+                    queue.expect_progress()
+            expect("the feature levels", self.levels(), levels)
+            if self.members[0].kind is Kind.VLTAVA:
+                # Apache Kafka must tolerate this key in the metadata log.
+                queue.configure("vltava.share.retry.backoff.ms=10")
+        with self.step("the share group lost no record, and repeated no finished one"):
+            print(f"  {queue.finish()}")
         if variant.resizes:
             self.resize(load)
         with self.step("the history has no anomaly, and the replicas have the same bytes"):
@@ -118,8 +133,7 @@ class Migration:
             self.admin("cluster", "health", *WAIT)
 
     def check(self, shape: Shape) -> None:
-        """A new Apache Kafka cluster has share groups enabled."""
-        warnings = ["share-groups", *([] if shape.is_combined else ["unchecked-controllers"])]
+        warnings = [] if shape.is_combined else ["unchecked-controllers"]
         findings = self.admin("cluster", "check-migration", *WAIT)["findings"]
         expect("the warnings", [finding["check"] for finding in findings], warnings)
         if not shape.is_combined:
@@ -185,7 +199,7 @@ class Migration:
         member = self.add(Member(self.folder, 1, "broker,controller"))
         with self.step("Apache Kafka starts with plug-ins, Kerberos, a tiered topic, a share and a streams group"):
             blockers.start(member, self.tools, self.folder)
-        with self.step("check-migration names all but the streams group"):
+        with self.step("check-migration names all but the groups"):
             blockers.check(member)
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The first records: what the docs and the start page tell people to run is run as it stands there, against a node without any file.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/python/first_records.py
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/python/first_records.py
 """
 
 import contextlib

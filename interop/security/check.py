@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One secured server.properties, Apache Kafka and Vltava: other people's clients are let in, refused and denied alike.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/security/check.py
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/check.py
 
 Both brokers get the same file but for ports and data directory: listeners for SASL_PLAINTEXT, SSL and SASL_SSL, key stores that Java's
 keytool and OpenSSL made, SCRAM and PLAIN users, an identity provider (`provider.py`), access control lists. A script runs against each; what every
@@ -176,7 +176,7 @@ class Script:
 
 
 def play(script):
-    acls, configs = "org.apache.kafka.tools.AclCommand", "kafka.admin.ConfigCommand"
+    acls, configs = "org.apache.kafka.tools.AclCommand", "org.apache.kafka.tools.ConfigCommand"
     script.step("librdkafka creates topics", lambda: script.rd_create(["orders", "orders-secret", "other"]))
     for mechanism, user in [("SCRAM-SHA-256", "alice"), ("SCRAM-SHA-512", "alice")]:
         script.java(f"{mechanism} for {user}", configs, "--alter", "--entity-type", "users", "--entity-name", user,

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """docs/security.md leads from nothing to a secured node: its lines are run as they stand there, and Java's client and librdkafka use what they have made.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/security/first_lines.py
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/first_lines.py
 
 `crates/cli/tests/first_lines.rs` does the same with our own client.
 """

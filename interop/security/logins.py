@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Everybody's clients log in to one secured node: who is right gets in, who is wrong hears it, and who is at work is not disturbed.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/.cache/python/bin/python interop/security/logins.py [CLIENT…]
+    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/logins.py [CLIENT…]
 
 `CASES` is what each client's program plays from first to last, all programs at the same time. A login is `ok` where a record was written and read;
 `authentication` and `tls` mean that the client's own error says so. With AGAINST=kafka the node is Apache Kafka's.

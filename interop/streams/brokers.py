@@ -14,7 +14,7 @@ from servers import QUICK_JVM, TIMEOUT_SECONDS, VLTAVA, Server, wait_for, write_
 from topics import Reader, position
 
 INTEROP = Path(__file__).resolve().parent.parent
-KAFKA_LIBS = INTEROP / ".cache/kafka-4.3.1/libs"
+KAFKA_LIBS = INTEROP / ".cache/kafka-4.4.0/libs"
 PARTITIONS = 4
 # A group removes a dead or paused instance after three seconds.
 SHORT_SESSIONS = {

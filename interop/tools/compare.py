@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs Apache Kafka's own tools and Vltava's with the same arguments against the same broker, and compares what they print.
 
-    BOOTSTRAP=127.0.0.1:9092 VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.3.1/libs interop/tools/compare.py
+    BOOTSTRAP=127.0.0.1:9092 VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/tools/compare.py
 
 Standard output must be the same line for line, and so must be the exit code. What is about the moment or about chance is
 replaced on both sides. Where a tool changes something, each side gets a topic or a group of its own, with names of one length.
@@ -32,7 +32,7 @@ PARTITION_OF_LOG_DIR = r'\{"partition":[^{}]*\}'
 CLASSES = {
     "kafka-acls": "org.apache.kafka.tools.AclCommand",
     "kafka-topics": "org.apache.kafka.tools.TopicCommand",
-    "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
     "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
     "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "kafka-console-producer": "org.apache.kafka.tools.ConsoleProducer",
@@ -394,6 +394,9 @@ def cluster(it):
     it.same("kafka-features", "upgrade", "--feature", "nonsense")
     it.same("kafka-features", "disable")
     it.same("kafka-cluster", "cluster-id")
+    it.same("kafka-cluster", "api-versions")
+    it.same("kafka-cluster", "unregister-controller", "--id", "99")
+    it.same("kafka-metadata-quorum", "remove-controller", "-i", "99", "-d", "JEXY6aqzQY-32P5TStzaFg", "--unregister", "--dry-run")
     it.same("kafka-cluster", "list-endpoints")
     it.same("kafka-cluster", "list-endpoints", "--include-fenced-brokers")
     it.same("kafka-broker-api-versions")
@@ -486,6 +489,8 @@ def performance(it):
     it.ours("kafka-topics", ["--bootstrap-server", it.servers, "--create", "--topic", f"performance-{RUN}", "--partitions", "1"])
     send = ["--topic", f"performance-{RUN}", "--num-records", "1000", "--throughput", "-1"]
     it.same("kafka-producer-perf-test", *send, "--record-size", "100", **numbers)
+    keys = ["--key-distribution", "random", "--record-key-range", "5", "--random-seed", "3"]
+    it.same("kafka-producer-perf-test", *send, "--record-size", "100", *keys, **numbers)
     it.same("kafka-producer-perf-test", *send, "--payload-monotonic", "--command-property", "acks=1", **numbers)
     it.same("kafka-producer-perf-test", "--topic", f"performance-{RUN}", code=False, **numbers)
     read = ["--topic", f"performance-{RUN}", "--num-records", "1000"]
@@ -506,8 +511,7 @@ log.dirs={it.folder.name}/one-{side}-{RUN},{it.folder.name}/two-{side}-{RUN}
     config = ["-c", "storage-{own}.properties"]
     # Directories stand in the order of a hash map, and have names of their own.
     shown = {"servers": False, "sort": True, "hide": [r"directory\.id=\S{22}"]}
-    # Vltava begins without the features that it does not serve.
-    name = ["format", "-t", "my-cluster", *config, "--feature", "share.version=0"]
+    name = ["format", "-t", "my-cluster", *config]
     it.same("kafka-storage", "info", *config, **shown)
     it.same("kafka-storage", *name, **shown)
     it.same("kafka-storage", *name, "--standalone", **shown)

@@ -97,5 +97,8 @@ async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
     assert_eq!(group.group_state.as_str(), "Stable");
     let subtopologies = group.topology.and_then(|topology| topology.subtopologies).expect("a topology");
     assert_eq!(subtopologies[0].state_changelog_topics[0].partitions, 3);
+    let request = wire::StreamsGroupDescribeRequest { include_topology_description: true, ..request };
+    let group = client.ask(1, &request).await.groups.remove(0);
+    assert_eq!((group.assignor_name.as_deref(), group.topology_description_status), (Some("sticky"), 1));
     assert_eq!(client.ask(1, &joins(&["t"])).await.error_code, ErrorCode::GroupIdNotFound.code());
 }

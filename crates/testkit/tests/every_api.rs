@@ -34,7 +34,7 @@ async fn exercise_tamed<R: Request + Sample>(
     served: &[(i16, RangeInclusive<i16>)],
     tame: impl Fn(&mut R),
 ) {
-    let Some((_, range)) = served.iter().find(|(key, _)| *key == R::API.code()) else { return };
+    let Some((_, range)) = served.iter().find(|(key, _)| *key == R::CODE) else { return };
     for version in range.clone().filter(|version| R::VERSIONS.contains(version)) {
         for seed in 0..SAMPLES {
             let mut request: R = if seed == 0 { R::default() } else { Sampler::new(seed).value(version) };
@@ -125,6 +125,7 @@ async fn every_version_of_every_api_is_answered() {
         DescribeClusterRequest,
         DescribeProducersRequest,
         UnregisterBrokerRequest,
+        UnregisterControllerRequest,
         ListConfigResourcesRequest,
         DescribeTopicPartitionsRequest,
         SaslHandshakeRequest,
@@ -179,7 +180,7 @@ async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
     let advertised = versions(&mut Client::connect(broker.address()).await).await;
     let by_controllers = versions(&mut Client::connect(broker.controller_address()).await).await;
     let served = advertised.iter().chain(&by_controllers).map(|(key, range)| {
-        let api = ApiKey::from_code(*key).expect("an API of Kafka");
+        let api = ApiKey::of_request(*key).expect("an API of Kafka");
         // Produce is advertised from 0 on, and served from its first version.
         let (first, last) = (*api.stable_versions().start(), *range.end());
         let versions = if first == last { first.to_string() } else { format!("{first}–{last}") };
@@ -189,7 +190,7 @@ async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
             (true, false) => "",
             (false, _) => "C only",
         };
-        [key.to_string(), api.name().to_owned(), versions, mark.to_owned()]
+        [key.to_string(), ApiKey::request_name(*key).expect("a name").to_owned(), versions, mark.to_owned()]
     });
     let served: BTreeSet<[String; 4]> = served.collect();
     // Two APIs a line, four cells each.

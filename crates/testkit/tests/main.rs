@@ -22,6 +22,7 @@ mod log_levels;
 mod memory;
 mod metrics;
 mod moves;
+mod node_identity;
 mod power_cuts;
 mod quotas;
 mod records;

@@ -28,3 +28,6 @@ pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Re
         _ => StartError::Metadata(reason),
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -144,6 +144,7 @@ pub const ROWS: &[Row] = &[
         cut::<WriteTxnMarkersRequest>(it, &mut seen).await;
         cut::<CreateAclsRequest>(it, &mut seen).await;
         cut::<AlterClientQuotasRequest>(it, &mut seen).await;
+        cut::<wire::UnregisterControllerRequest>(it, &mut seen).await;
         seen.sort_unstable();
         seen.dedup();
         seen.join(", ")

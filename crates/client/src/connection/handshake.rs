@@ -176,7 +176,7 @@ mod tests {
             })
         });
         assert_eq!(versions.await.expect("agreed").served(ApiKey::ApiVersions), Some((0, 2)));
-        assert_eq!(asked, [*ApiKey::ApiVersions.stable_versions().end(), 2]);
+        assert_eq!(asked, [NEWEST_VERSION, 2]);
     }
 
     #[tokio::test]

@@ -100,3 +100,33 @@ async fn add_offsets_succeeds_when_the_offsets_topic_cannot_be_created() {
     producer.end(false).await.expect("an abort");
     eventually(Ok(()), async || producer.init().await).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_6_commits_by_topic_id() {
+    use wire::txn_offset_commit_request::{Partition, Topic};
+
+    let (broker, mut client) = broker_with_topic(1).await;
+    let listed = client.ask(12, &wire::MetadataRequest { topics: None, ..Default::default() }).await.topics;
+    let ids = [listed.iter().find(|it| it.name.as_deref() == Some("t")).unwrap().topic_id, types::Uuid::ZERO];
+    find_group(&mut client).await;
+    let mut producer = TransactionalProducer::start(broker.address(), "id", Versions::TWO).await;
+    for (generation_id, code) in [(3, ErrorCode::GroupIdNotFound), (-1, ErrorCode::None)] {
+        let partition = Partition { committed_offset: 7, ..Default::default() };
+        let request = wire::TxnOffsetCommitRequest {
+            transactional_id: "id".into(),
+            group_id: "g".into(),
+            producer_id: producer.producer.0,
+            producer_epoch: producer.producer.1,
+            generation_id,
+            topics: ids
+                .map(|topic_id| Topic { topic_id, partitions: vec![partition.clone()], ..Default::default() })
+                .into(),
+            ..Default::default()
+        };
+        let topics = client.ask(6, &request).await.topics;
+        let results: Vec<_> = topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code)).collect();
+        assert_eq!(results, [(ids[0], code.code()), (ids[1], ErrorCode::UnknownTopicId.code())]);
+    }
+    producer.end(true).await.unwrap();
+    eventually(Ok(7), async || offset(&mut client, true).await).await;
+}
