@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
-use commands::stdio::reading::{self, Ends};
+use clap::{ArgAction, Args, Parser};
+use commands::stdio::reading::{self, Ends, Outcome};
 use runtime::Random;
 use terminal::connect::warn_while_unreachable;
 use terminal::exit::Failure;
@@ -56,23 +56,8 @@ pub(crate) struct ConsoleConsumer {
     /// A consumer property; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::pair, action = ArgAction::Append, alias = "consumer-property")]
     command_property: Vec<(String, String)>,
-    /// The class name of one of Kafka's message formatters.
-    #[arg(long, value_name = "CLASS", default_value = super::formatter::DEFAULT)]
-    formatter: String,
-    /// A formatter property: print.timestamp, print.key, print.offset, print.epoch, print.partition, print.headers,
-    /// print.value, print.delivery, key.separator, line.separator, headers.separator, null.literal, *.deserializer; may
-    /// be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
-    formatter_property: Vec<(String, String)>,
-    /// A file with formatter properties.
-    #[arg(long, value_name = "FILE")]
-    formatter_config: Option<PathBuf>,
-    /// The class name of one of Kafka's deserializers, for keys.
-    #[arg(long, value_name = "CLASS")]
-    key_deserializer: Option<String>,
-    /// The class name of one of Kafka's deserializers, for values.
-    #[arg(long, value_name = "CLASS")]
-    value_deserializer: Option<String>,
+    #[command(flatten)]
+    formatting: Formatting,
     /// Skip a record that cannot be formatted instead of exiting.
     #[arg(long)]
     skip_message_on_error: bool,
@@ -83,7 +68,7 @@ pub(crate) struct ConsoleConsumer {
 
 impl ConsoleConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
-        let formatter = self.formatter()?.for_standard_output();
+        let formatter = self.formatting.formatter()?.for_standard_output();
         let config = self.config()?;
         // What a group reads is committed unless that was turned off; then it is only what was printed.
         let commits = config.auto_commit && self.partition.is_none();
@@ -112,18 +97,7 @@ impl ConsoleConsumer {
             }
         })
         .await?;
-        let mut printed = Printed::new();
-        if outcome.idle {
-            printed.error("No record arrived within --timeout-ms");
-        }
-        if outcome.unread {
-            printed.error("Unable to write to standard out, closing consumer.");
-        }
-        printed.error(format!("Processed a total of {} messages", outcome.printed));
-        if self.enable_systest_events {
-            printed.line("shutdown_complete");
-        }
-        Ok(printed)
+        Ok(summary(outcome, self.enable_systest_events))
     }
 
     fn begin(&self, consumer: &mut Consumer) -> Result<(), Failure> {
@@ -198,8 +172,32 @@ impl ConsoleConsumer {
         warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
         Ok(config)
     }
+}
 
-    fn formatter(&self) -> Result<Formatter, Failure> {
+/// The flags that select and configure a formatter.
+#[derive(Debug, Args)]
+pub(super) struct Formatting {
+    /// The class name of one of Kafka's message formatters.
+    #[arg(long, value_name = "CLASS", default_value = super::formatter::DEFAULT)]
+    formatter: String,
+    /// A formatter property: print.timestamp, print.key, print.offset, print.epoch, print.partition, print.headers,
+    /// print.value, print.delivery, key.separator, line.separator, headers.separator, null.literal, *.deserializer; may
+    /// be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::untrimmed_pair, action = ArgAction::Append, alias = "property")]
+    formatter_property: Vec<(String, String)>,
+    /// A file with formatter properties.
+    #[arg(long, value_name = "FILE")]
+    formatter_config: Option<PathBuf>,
+    /// The class name of one of Kafka's deserializers, for keys.
+    #[arg(long, value_name = "CLASS")]
+    key_deserializer: Option<String>,
+    /// The class name of one of Kafka's deserializers, for values.
+    #[arg(long, value_name = "CLASS")]
+    value_deserializer: Option<String>,
+}
+
+impl Formatting {
+    pub(super) fn formatter(&self) -> Result<Formatter, Failure> {
         let mut properties = match &self.formatter_config {
             Some(file) => properties(file)?,
             None => Vec::new(),
@@ -212,4 +210,20 @@ impl ConsoleConsumer {
         }
         Formatter::new(&self.formatter, &properties).map_err(Failure::new)
     }
+}
+
+/// The last lines of a console consumer.
+pub(super) fn summary(outcome: Outcome, enable_systest_events: bool) -> Printed {
+    let mut printed = Printed::new();
+    if outcome.idle {
+        printed.error("No record arrived within --timeout-ms");
+    }
+    if outcome.unread {
+        printed.error("Unable to write to standard out, closing consumer.");
+    }
+    printed.error(format!("Processed a total of {} messages", outcome.printed));
+    if enable_systest_events {
+        printed.line("shutdown_complete");
+    }
+    printed
 }

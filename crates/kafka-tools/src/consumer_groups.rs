@@ -2,8 +2,8 @@
 //!
 //! Like Kafka's tool it ends with exit code 0 even where the cluster refuses; only a wrong call ends with 1.
 
-mod describe;
-mod offsets;
+pub(super) mod describe;
+pub(super) mod offsets;
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use commands::groups::reset_offsets::Target;
 use regex::Regex;
 use terminal::exit::Failure;
 use terminal::parse;
-use vltava_client::{Admin, AdminError, GroupFilter, GroupKind, GroupListing};
+use vltava_client::{Admin, AdminError, ErrorCode, GroupDescription, GroupFilter, GroupKind, GroupListing};
 
 use super::arguments::Bootstrap;
 use super::exceptions::exception;
@@ -235,7 +235,16 @@ impl From<AdminError> for Trouble {
     }
 }
 
-fn complain(printed: &mut Printed, words: &str) {
+/// Kafka's tool does not find share groups.
+fn unless_share(group: GroupDescription) -> Result<GroupDescription, AdminError> {
+    if group.kind != GroupKind::Share {
+        return Ok(group);
+    }
+    let message = Some(format!("Group {} is not a consumer group.", group.group_id));
+    Err(AdminError::Refused { code: ErrorCode::GroupIdNotFound, message })
+}
+
+pub(super) fn complain(printed: &mut Printed, words: &str) {
     printed.line(format!("\nError: {}", terminal::name(words)));
 }
 

@@ -69,8 +69,8 @@ pub(crate) struct ConsumerPerfTest {
 }
 
 /// How long one poll waits.
-const POLL: Duration = Duration::from_millis(100);
-const MEGABYTE: f64 = 1024.0 * 1024.0;
+pub(super) const POLL: Duration = Duration::from_millis(100);
+pub(super) const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 /// What has been read.
 #[derive(Clone, Copy, Default)]

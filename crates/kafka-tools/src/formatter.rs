@@ -102,6 +102,16 @@ impl Formatter {
 
     /// Prints a record.
     pub(crate) fn print(&self, record: &ConsumerRecord, output: &mut Vec<u8>) -> Result<(), String> {
+        self.print_delivery(record, None, output)
+    }
+
+    /// Prints a record, with its delivery count if it comes from a share group.
+    pub(crate) fn print_delivery(
+        &self,
+        record: &ConsumerRecord,
+        delivery: Option<i16>,
+        output: &mut Vec<u8>,
+    ) -> Result<(), String> {
         match self {
             Formatter::NoOp => Ok(()),
             Formatter::Coordinator(log, kinds) => {
@@ -114,7 +124,7 @@ impl Formatter {
                 output.extend(terminal::json(told.unwrap_or_default()).into_bytes());
                 Ok(())
             }
-            Formatter::Default(columns) => columns.print(record, output),
+            Formatter::Default(columns) => columns.print(record, delivery, output),
             Formatter::Logging(columns) => {
                 let text = |bytes: &Option<bytes::Bytes>| match bytes {
                     Some(bytes) => terminal::visible(&String::from_utf8_lossy(bytes)),
@@ -127,7 +137,7 @@ impl Formatter {
                     text(&record.key),
                     text(&record.value)
                 ));
-                columns.print(record, output)
+                columns.print(record, delivery, output)
             }
         }
     }
@@ -177,7 +187,7 @@ impl Columns {
         Ok(columns)
     }
 
-    fn print(&self, record: &ConsumerRecord, output: &mut Vec<u8>) -> Result<(), String> {
+    fn print(&self, record: &ConsumerRecord, delivery: Option<i16>, output: &mut Vec<u8>) -> Result<(), String> {
         // Each column that is printed, in Kafka's order; between two stands the separator, behind the last the line's end.
         let printed = [
             self.timestamp,
@@ -197,7 +207,10 @@ impl Columns {
                 }
                 1 => output.extend(format!("Partition:{}", record.partition.partition).into_bytes()),
                 2 => output.extend(format!("Offset:{}", record.offset).into_bytes()),
-                3 => output.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                3 => match delivery {
+                    Some(count) => output.extend(format!("Delivery:{count}").into_bytes()),
+                    None => output.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                },
                 4 => {
                     let epoch = record.leader_epoch.map_or_else(|| "NOT_PRESENT".to_owned(), |epoch| epoch.to_string());
                     output.extend(format!("Epoch:{epoch}").into_bytes());

@@ -11,6 +11,7 @@ mod configs;
 mod connect;
 mod console_consumer;
 mod console_producer;
+mod console_share_consumer;
 mod consumer_groups;
 mod consumer_perf_test;
 mod date_format;
@@ -32,6 +33,8 @@ mod printed;
 mod producer_perf_test;
 mod reassign_partitions;
 mod server;
+mod share_consumer_perf_test;
+mod share_groups;
 mod storage;
 mod streams_application_reset;
 mod streams_groups;
@@ -75,6 +78,7 @@ tools! {
     "kafka-configs" configs::Configs,
     "kafka-console-consumer" console_consumer::ConsoleConsumer,
     "kafka-console-producer" console_producer::ConsoleProducer,
+    "kafka-console-share-consumer" console_share_consumer::ConsoleShareConsumer,
     "kafka-consumer-groups" consumer_groups::ConsumerGroups,
     "kafka-consumer-perf-test" consumer_perf_test::ConsumerPerfTest,
     "kafka-delegation-tokens" delegation_tokens::DelegationTokens,
@@ -88,6 +92,8 @@ tools! {
     "kafka-metadata-quorum" metadata_quorum::MetadataQuorum,
     "kafka-producer-perf-test" producer_perf_test::ProducerPerfTest,
     "kafka-reassign-partitions" reassign_partitions::ReassignPartitions,
+    "kafka-share-consumer-perf-test" share_consumer_perf_test::ShareConsumerPerfTest,
+    "kafka-share-groups" share_groups::ShareGroups,
     "kafka-storage" storage::Storage,
     "kafka-streams-application-reset" streams_application_reset::ApplicationReset,
     "kafka-streams-groups" streams_groups::StreamsGroups,

@@ -15,6 +15,7 @@ mod rights;
 mod scripted;
 mod scripted_log;
 mod security;
+mod shares;
 mod subject;
 mod transactions;
 mod truncation;

@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table};
 use terminal::parse;
-use vltava_client::Admin;
+use types::TopicPartition;
+use vltava_client::{Admin, AdminError, Each};
 
-use super::partitions_of;
+use super::{is_share_group, partitions_of};
 
 /// Delete a group's committed offsets for topics that it is not subscribed to.
 #[derive(Debug, Args)]
@@ -17,7 +18,7 @@ use super::partitions_of;
 pub(crate) struct DeleteOffsets {
     /// The group id.
     group: String,
-    /// Topics, each with an optional list of partitions.
+    /// Topics, each with an optional list of partitions. A share group takes only whole topics.
     #[arg(required = true, value_name = "TOPIC[:PARTITION,…]", value_parser = parse::topic_and_partitions)]
     topics: Vec<(String, Option<Vec<i32>>)>,
 }
@@ -30,7 +31,7 @@ impl DeleteOffsets {
         let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET"]);
         let mut rows = Vec::new();
         if !partitions.is_empty() {
-            match admin.delete_group_offsets(&self.group, partitions).await {
+            match self.delete(admin, partitions).await {
                 Err(error) => report.fail("group", &self.group, &error),
                 Ok(outcomes) => {
                     for (key, outcome) in outcomes {
@@ -48,5 +49,24 @@ impl DeleteOffsets {
         report.table(&table, "nothing was deleted");
         report.set("deleted", Value::Array(rows));
         Ok(report)
+    }
+
+    async fn delete(
+        &self,
+        admin: &Admin,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Each<TopicPartition, ()>, AdminError> {
+        if !is_share_group(admin, &self.group).await? {
+            return admin.delete_group_offsets(&self.group, partitions).await;
+        }
+        if self.topics.iter().any(|(_, partitions)| partitions.is_some()) {
+            return Err(AdminError::Invalid(
+                "a share group deletes the offsets of whole topics: remove the partitions".to_owned(),
+            ));
+        }
+        let mut topics: Vec<String> = partitions.iter().map(|key| key.topic.to_string()).collect();
+        topics.dedup();
+        let deleted = admin.delete_share_group_offsets(&self.group, &topics).await?;
+        Ok(partitions.iter().filter_map(|key| Some((key.clone(), deleted.get(&*key.topic)?.clone()))).collect())
     }
 }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
 use types::TopicPartition;
-use vltava_client::{Admin, AdminError, Each, GroupDescription, PartitionLag};
+use vltava_client::{
+    Admin, AdminError, CommittedOffset, Each, GroupDescription, GroupKind, IsolationLevel, OffsetSpec,
+};
 
 use super::named_or_all;
 
@@ -30,7 +32,7 @@ impl Describe {
         let names = named_or_all(admin, &self.groups, &mut report).await?;
         for (id, outcome) in admin.describe_groups(names).await {
             let described = match outcome {
-                Ok(group) => admin.group_lag(&group).await.map(|lags| (group, lags)),
+                Ok(group) => positions(admin, &group).await.map(|lags| (group, lags)),
                 Err(error) => Err(error),
             };
             match described {
@@ -51,8 +53,8 @@ impl Describe {
         Ok(report)
     }
 
-    fn tell(&self, report: &mut Report, group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) {
-        let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag()).sum();
+    fn tell(&self, report: &mut Report, group: &GroupDescription, lags: &Each<TopicPartition, Position>) {
+        let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag).sum();
         let epochs = match (group.epoch, group.assignment_epoch) {
             (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
             (Some(epoch), of) => format!(", epoch {epoch}, assignment epoch {}", dash(of)),
@@ -69,6 +71,7 @@ impl Describe {
         ));
         match self.members {
             true => report.table(&members(group), "no members"),
+            false if group.kind == GroupKind::Share => report.table(&share_offsets(group, lags), "no offsets"),
             false => report.table(&offsets(group, lags), "no offsets"),
         }
         for (key, lag) in lags {
@@ -79,7 +82,59 @@ impl Describe {
     }
 }
 
-fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) -> Table {
+/// The progress of a group in one partition.
+struct Position {
+    /// For a share group, the start offset.
+    committed: Option<CommittedOffset>,
+    end: Option<i64>,
+    lag: Option<i64>,
+    /// The index of the member that owns the partition. Share groups have no owners.
+    member: Option<usize>,
+}
+
+async fn positions(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
+    let mut positions = Each::new();
+    if group.kind != GroupKind::Share {
+        for (key, lag) in admin.group_lag(group).await? {
+            let position =
+                lag.map(|it| Position { lag: it.lag(), committed: it.committed, end: it.end, member: it.member });
+            positions.insert(key, position);
+        }
+        return Ok(positions);
+    }
+    let offsets = admin.list_share_group_offsets(&group.group_id).await?;
+    let latest = offsets.keys().map(|key| (key.clone(), OffsetSpec::Latest));
+    let ends = admin.list_offsets(latest, IsolationLevel::ReadUncommitted).await;
+    for (key, offset) in offsets {
+        let end = ends.get(&key).and_then(|listed| listed.as_ref().ok()?.offset);
+        let position = offset.map(|it| Position {
+            committed: it.start_offset.map(CommittedOffset::new),
+            end,
+            lag: it.lag,
+            member: None,
+        });
+        positions.insert(key, position);
+    }
+    Ok(positions)
+}
+
+fn share_offsets(group: &GroupDescription, positions: &Each<TopicPartition, Position>) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"]);
+    for (key, position) in positions {
+        let Ok(position) = position else { continue };
+        table.row([
+            key.topic.to_string(),
+            key.partition.to_string(),
+            dash(position.committed.as_ref().map(|start| start.offset)),
+            dash(position.end),
+            dash(position.lag),
+            group.members.iter().filter(|member| member.assignment.contains(key)).count().to_string(),
+        ]);
+    }
+    table
+}
+
+fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER", "HOST", "CLIENT"]);
     for (key, lag) in lags {
         let Ok(lag) = lag else { continue };
@@ -89,7 +144,7 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) 
             key.partition.to_string(),
             dash(lag.committed.as_ref().map(|committed| committed.offset)),
             dash(lag.end),
-            dash(lag.lag()),
+            dash(lag.lag),
             dash(member.map(|member| &member.member_id)),
             dash(member.map(|member| &member.host)),
             dash(member.map(|member| &member.client_id)),
@@ -101,7 +156,11 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) 
 fn members(group: &GroupDescription) -> Table {
     let columns = ["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS", "EPOCH", "SHALL HAVE"];
     // Members of classic groups have no epoch, and what they shall have is what they have.
-    let shown = if group.epoch.is_some() { columns.len() } else { columns.len() - 2 };
+    let shown = match group.kind {
+        GroupKind::Share => columns.len() - 1,
+        _ if group.epoch.is_some() => columns.len(),
+        _ => columns.len() - 2,
+    };
     let mut table = Table::new(&columns[..shown]);
     let partitions = |partitions: &[TopicPartition]| dash(Some(by_topic(partitions)).filter(|text| !text.is_empty()));
     for member in &group.members {
@@ -137,14 +196,14 @@ fn by_topic(partitions: &[TopicPartition]) -> String {
     text
 }
 
-fn document(group: &GroupDescription, lags: &Each<TopicPartition, PartitionLag>) -> Value {
-    let offset = |(key, lag): (&TopicPartition, &Result<PartitionLag, AdminError>)| {
+fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> Value {
+    let offset = |(key, lag): (&TopicPartition, &Result<Position, AdminError>)| {
         let lag = lag.as_ref().ok()?;
         let committed = lag.committed.as_ref();
         Some(json!({
             "topic": *key.topic, "partition": key.partition,
             "offset": committed.map(|it| it.offset), "leader_epoch": committed.and_then(|it| it.leader_epoch),
-            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.lag(),
+            "metadata": committed.map(|it| &it.metadata), "end": lag.end, "lag": lag.lag,
             "member": lag.member.and_then(|place| group.members.get(place)).map(|member| &member.member_id),
         }))
     };

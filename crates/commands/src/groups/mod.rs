@@ -6,6 +6,7 @@ pub(crate) mod delete_offsets;
 pub(crate) mod describe;
 pub mod list;
 pub mod offsets_file;
+mod redrive;
 pub mod reset_offsets;
 
 use std::process::ExitCode;
@@ -17,7 +18,7 @@ use terminal::output::Report;
 use types::TopicPartition;
 use vltava_client::{Admin, AdminError, GroupFilter};
 
-/// Manage consumer groups: members, offsets and lag.
+/// Manage consumer and share groups: members, offsets, lag and dead letters.
 #[derive(Debug, Args)]
 pub struct Groups {
     #[command(flatten)]
@@ -33,19 +34,21 @@ enum Verb {
     Delete(delete::Delete),
     ResetOffsets(reset_offsets::ResetOffsets),
     DeleteOffsets(delete_offsets::DeleteOffsets),
+    Redrive(redrive::Redrive),
 }
 
 impl Groups {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Groups { connect, verb } = self;
-        connect.run(async |admin| match verb {
-            Verb::List(verb) => verb.run(&admin).await,
-            Verb::Describe(verb) => verb.run(&admin).await,
-            Verb::Delete(verb) => verb.run(&admin).await,
-            Verb::ResetOffsets(verb) => verb.run(&admin).await,
-            Verb::DeleteOffsets(verb) => verb.run(&admin).await,
-        })
+        match verb {
+            Verb::List(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::Describe(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::Delete(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::ResetOffsets(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::DeleteOffsets(verb) => connect.run(async |admin| verb.run(&admin).await),
+            Verb::Redrive(verb) => verb.run(&connect),
+        }
     }
 }
 
@@ -57,6 +60,14 @@ async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> R
     let listed = admin.list_groups(&GroupFilter::default()).await?;
     listed.failed.iter().for_each(|(node, error)| report.fail("broker", node, error));
     Ok(listed.found.into_iter().map(|group| group.group_id).collect())
+}
+
+/// True if the group exists and is a share group.
+async fn is_share_group(admin: &Admin, group: &str) -> Result<bool, AdminError> {
+    match admin.describe_share_groups(&[group.to_owned()]).await.remove(group) {
+        Some(Err(error @ AdminError::TimedOut { .. })) => Err(error),
+        described => Ok(matches!(described, Some(Ok(_)))),
+    }
 }
 
 /// The partitions that `TOPIC` and `TOPIC:PARTITION,…` name; a topic that cannot be described goes to `fail`.

@@ -13,7 +13,7 @@ use types::{ErrorCode, TopicPartition};
 use vltava_client::{Admin, CommittedOffset, OffsetTarget, PlannedOffset};
 
 use super::offsets_file::OffsetsFile;
-use super::{csv, named_or_all, partitions_of};
+use super::{csv, is_share_group, named_or_all, partitions_of};
 
 /// Reset a group's offsets, to reprocess or skip records.
 #[derive(Debug, Args)]
@@ -34,6 +34,9 @@ pub(crate) struct ResetOffsets {
     /// All groups.
     #[arg(long)]
     all_groups: bool,
+    /// Create the group as a share group if it does not exist.
+    #[arg(long, conflicts_with = "all_groups")]
+    share: bool,
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
@@ -153,11 +156,16 @@ impl ResetOffsets {
         file: Option<&OffsetsFile>,
         report: &mut Report,
     ) -> Result<Vec<Row>, Failure> {
-        let targets = self.targets(admin, group, file, report).await?;
-        let planned = admin.plan_group_offsets(group, targets).await?;
+        let is_share = self.share || is_share_group(admin, group).await?;
+        let targets = self.targets(admin, group, is_share, file, report).await?;
+        let planned = match is_share {
+            true => admin.plan_share_group_offsets(group, targets).await?,
+            false => admin.plan_group_offsets(group, targets).await?,
+        };
         let offsets = planned.iter().filter_map(|(key, it)| Some((key.clone(), it.as_ref().ok()?.offset)));
         let offsets: BTreeMap<TopicPartition, i64> = offsets.collect();
         let mut set = match self.execute && !offsets.is_empty() {
+            true if is_share => admin.alter_share_group_offsets(group, &offsets).await?,
             true => admin.alter_group_offsets(group, committed(offsets)).await?,
             false => BTreeMap::new(),
         };
@@ -226,6 +234,7 @@ impl ResetOffsets {
         &self,
         admin: &Admin,
         group: &str,
+        is_share: bool,
         file: Option<&OffsetsFile>,
         report: &mut Report,
     ) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
@@ -235,7 +244,9 @@ impl ResetOffsets {
             }
             return Ok(file.map(|file| file.targets(group)).unwrap_or_default());
         };
-        let partitions = if self.scope.all_topics {
+        let partitions = if self.scope.all_topics && is_share {
+            admin.list_share_group_offsets(group).await?.into_keys().collect()
+        } else if self.scope.all_topics {
             admin.list_group_offsets(group, None).await?.into_keys().collect()
         } else if self.scope.topics.is_empty() {
             return Err(Failure::usage("no partitions were selected: use --topic, --all-topics or --from-file"));

@@ -1,5 +1,7 @@
 //! `vltava consume TOPIC…`: records become lines.
 
+mod share;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -11,11 +13,14 @@ use terminal::output::partition_range;
 use terminal::pairs::{self, default, set};
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
-use vltava_client::{AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec};
+use vltava_client::{
+    Admin, AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, ShareRecord,
+};
 
 use super::decoding::Decoding;
 use super::produce::PROGRESS;
 use super::reading::{self, Ends};
+use super::sharing::Acknowledgement;
 use super::template::Template;
 use super::{json, last};
 use crate::schemas::connection::Registry;
@@ -33,7 +38,8 @@ Examples:
   vltava consume orders --partition 0 --from 4711 --count 1
   vltava consume orders --format '%p:%o %k=%s\\n'
   vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
-  vltava consume orders --group billing --follow")]
+  vltava consume orders --group billing --follow
+  vltava consume jobs --share --group workers --count 1    take one record from a queue")]
 pub struct Consume {
     #[command(flatten)]
     connect: Connect,
@@ -58,6 +64,13 @@ pub struct Consume {
     /// Consume as a member of this group, and commit the offsets of printed records.
     #[arg(short, long, value_name = "ID")]
     group: Option<String>,
+    /// Join --group as a share group, and acknowledge each printed record. Without --follow, the command stops when the
+    /// group has no lag, or after five seconds without a record.
+    #[arg(long, conflicts_with_all = ["partition", "last", "to"])]
+    share: bool,
+    /// With --share: how printed records are acknowledged [default: accept].
+    #[arg(long, value_name = "TYPE", requires = "share", conflicts_with_all = ["partition", "last", "to"])]
+    ack: Option<Acknowledgement>,
     /// Keep waiting for new records. Starts at the latest offset unless --from is given.
     #[arg(short, long)]
     follow: bool,
@@ -109,14 +122,14 @@ impl Consume {
         let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
         let settings = self.registry.settings(&self.connect, &self.set)?;
         let mut decoding = Decoding::new(&settings, template.prints().map(|it| !self.raw && (it || as_json)))?;
-        let print = async move |record: &ConsumerRecord, output: &mut Vec<u8>| {
+        let mut print = async move |record: &ConsumerRecord, delivery_count: Option<i16>, output: &mut Vec<u8>| {
             let parts @ [key, value] = decoding.decode(record).await?;
             count += 1;
             if into_file && count.is_multiple_of(PROGRESS) {
                 terminal::progress(&format!("{count} records read"));
             }
             match as_json {
-                true => output.extend_from_slice(terminal::json(json::line(record, parts)).as_bytes()),
+                true => output.extend_from_slice(terminal::json(json::line(record, delivery_count, parts)).as_bytes()),
                 false => template.render(
                     record,
                     [key.or(record.key.as_deref()), value.or(record.value.as_deref())],
@@ -124,9 +137,15 @@ impl Consume {
                     append,
                 ),
             }
-            Ok(())
+            Ok::<(), Failure>(())
         };
         let read = block_on_workers(async {
+            if self.share {
+                let print = async |record: &ShareRecord, output: &mut Vec<u8>| {
+                    print(record, Some(record.delivery_count()), output).await.map(|()| self.ack.unwrap_or_default())
+                };
+                return self.read_shared(&settings, print).await;
+            }
             let config = self.config(&settings)?;
             let consumer = Consumer::new(config.clone())?;
             if settings.is_patient {
@@ -139,7 +158,7 @@ impl Consume {
                 );
             }
             let (consumer, ends) = self.begin(consumer, config).await?;
-            reading::run(consumer, ends, commits, print).await
+            reading::run(consumer, ends, commits, async |record, output| print(record, None, output).await).await
         });
         if into_file {
             terminal::end_progress();
@@ -193,7 +212,7 @@ impl Consume {
 
     /// A consumer at its first record, and where it ends.
     async fn begin(&self, mut consumer: Consumer, config: ConsumerConfig) -> Result<(Consumer, Ends), Failure> {
-        let partitions = self.partitions(&consumer).await?;
+        let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
         if let Some(group) = self.group_to_join(&config) {
             if self.selects_records() {
@@ -230,9 +249,9 @@ impl Consume {
     }
 
     /// The partitions of the topics; all must be there.
-    async fn partitions(&self, consumer: &Consumer) -> Result<Vec<TopicPartition>, Failure> {
+    async fn partitions(&self, admin: &Admin) -> Result<Vec<TopicPartition>, Failure> {
         let mut partitions = Vec::new();
-        for (topic, outcome) in consumer.admin().describe_topics(self.topics.clone()).await {
+        for (topic, outcome) in admin.describe_topics(self.topics.clone()).await {
             let there: Vec<i32> = outcome
                 .map_err(|error| Failure::from(error).about(&topic))?
                 .partitions

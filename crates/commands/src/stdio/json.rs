@@ -44,8 +44,11 @@ fn of_header(header: &Header) -> Value {
 }
 
 /// The line of a record. A decoded key or value is embedded as JSON, next to `key_schema_id` or `value_schema_id`.
-pub(super) fn line(record: &ConsumerRecord, parts: &[Decoded; 2]) -> String {
+pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: &[Decoded; 2]) -> String {
     let (mut fields, mut embedded) = (of_record(record), String::new());
+    if let Some(count) = delivery_count {
+        fields["delivery_count"] = count.into();
+    }
     for (name, part) in PARTS.into_iter().zip(parts) {
         let id = match &part.outcome {
             None => continue,
@@ -103,7 +106,7 @@ pub(super) fn to_record(line: &[u8], [key_writer, value_writer]: &[Option<Writer
             },
             "headers" => record.headers = to_headers(value)?,
             // Where a record was says nothing of where it goes.
-            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "transaction" => {}
+            "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];
                 let nearest = config::nearest_of(known.into_iter(), other).unwrap_or("value");

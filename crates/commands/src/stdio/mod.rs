@@ -8,6 +8,7 @@
 //! | How are Avro, Protobuf and JSON Schema read and written? | `decoding.rs`, `encoding.rs` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | When is a record of a share group acknowledged? | `sharing.rs` |
 //! | Where do the last N records start? | `last.rs` |
 //! | What do the words of `--format` mean? | `template.rs` |
 
@@ -21,4 +22,5 @@ pub mod lines;
 pub mod produce;
 pub mod reading;
 pub mod sending;
+pub mod sharing;
 pub mod template;

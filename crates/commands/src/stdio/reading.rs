@@ -20,7 +20,7 @@ use types::TopicPartition;
 use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
 
 /// How long one poll waits.
-const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(200);
 /// A member that has no partitions for so long leaves them to the others of its group.
 const WITHOUT_PARTITIONS: Duration = Duration::from_secs(10);
 
@@ -230,7 +230,7 @@ impl Ends {
 
 /// Writes all of it; `false` where nobody reads any more. A full pipe holds up another thread, and not the lock of standard output: heartbeats
 /// go on, and Ctrl-C is heard.
-async fn write(bytes: Vec<u8>) -> io::Result<bool> {
+pub(super) async fn write(bytes: Vec<u8>) -> io::Result<bool> {
     if bytes.is_empty() {
         return Ok(true);
     }

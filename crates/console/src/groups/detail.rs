@@ -32,6 +32,8 @@ struct PartitionRow {
     /// The client id and the host of the member that reads the partition.
     client_id: Option<String>,
     host: Option<String>,
+    /// In a share group, several members may read it.
+    member_count: usize,
 }
 
 impl PartitionRow {
@@ -42,7 +44,7 @@ impl PartitionRow {
 
 async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positions> {
     let assigned: Vec<TopicPartition> = group.members.iter().flat_map(|it| &it.assignment).cloned().collect();
-    lag::in_records(context, std::slice::from_ref(&group.group_id), &assigned).await
+    lag::in_records(context, &[(group.group_id.as_str(), group.kind == GroupKind::Share)], &assigned).await
 }
 
 pub(super) async fn offsets(context: Context) -> Outcome {
@@ -66,6 +68,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         position: *position,
         client_id: owners.get(partition).map(|member| member.client_id.clone()),
         host: owners.get(partition).map(|member| member.host.trim_start_matches('/').to_owned()),
+        member_count: group.members.iter().filter(|member| member.assignment.contains(partition)).count(),
     };
     let partitions = listing.page_of(rows).into_iter().map(row).collect();
     let lag = Lag::of(&positions);

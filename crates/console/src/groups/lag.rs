@@ -22,6 +22,7 @@ const FETCHES_PER_PARTITION: usize = 3;
 /// A group's position in one partition.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Position {
+    /// For a share group, the start offset.
     pub(super) committed: Option<i64>,
     pub(super) start: Option<i64>,
     pub(super) end: Option<i64>,
@@ -29,12 +30,15 @@ pub(super) struct Position {
     pub(super) lag_ms: Option<i64>,
     #[serde(skip)]
     is_interpolated: bool,
+    /// Records after the start offset may be finished, so the lag is the one that the broker reports.
+    #[serde(skip)]
+    is_share: bool,
 }
 
 impl Position {
     /// The number of records that were deleted before the group read them.
     pub(super) fn missed(&self) -> Option<i64> {
-        Some(self.start? - self.committed?).filter(|missed| *missed > 0)
+        Some(self.start? - self.committed?).filter(|missed| *missed > 0 && !self.is_share)
     }
 
     /// The offset of the oldest unread record, if there is one.
@@ -86,13 +90,27 @@ pub(super) fn time_text(lag_ms: Option<i64>) -> String {
 }
 
 /// The positions of each group, with the lag in records. `assigned` adds partitions without a committed offset.
-pub(super) async fn in_records(context: &Context, ids: &[String], assigned: &[TopicPartition]) -> Vec<Positions> {
-    let mut committed = context.admin().list_offsets_of_groups(ids).await;
+/// Each id comes with whether it is a share group.
+pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned: &[TopicPartition]) -> Vec<Positions> {
+    let [consumers, shares]: [Vec<String>; 2] =
+        [false, true].map(|is_share| ids.iter().filter(|it| it.1 == is_share).map(|it| it.0.to_owned()).collect());
+    let mut committed = context.admin().list_offsets_of_groups(&consumers).await;
+    let mut started = context.admin().list_offsets_of_share_groups(&shares).await;
+    report(context, "The start offsets of", "group", started.values().filter_map(|it| it.as_ref().err()));
+    let partitions = started.values().flatten().flat_map(BTreeMap::values);
+    report(context, "The start offsets of", "partition", partitions.filter_map(|it| it.as_ref().err()));
     report(context, "The committed offsets of", "group", committed.values().filter_map(|it| it.as_ref().err()));
-    let positions_of = |id: &String| {
+    let positions_of = |&(id, _): &(&str, bool)| {
         let mut positions: Positions = assigned.iter().map(|key| (key.clone(), Position::default())).collect();
         for (partition, offset) in committed.remove(id).and_then(Result::ok).unwrap_or_default() {
             positions.entry(partition).or_default().committed = Some(offset);
+        }
+        for (partition, offset) in started.remove(id).and_then(Result::ok).unwrap_or_default() {
+            let offset = offset.unwrap_or_default();
+            positions.insert(
+                partition,
+                Position { committed: offset.start_offset, lag: offset.lag, is_share: true, ..Position::default() },
+            );
         }
         positions
     };
@@ -114,7 +132,9 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
     for (partition, position) in groups.iter_mut().flatten() {
         position.start = starts.get(partition).and_then(|it| it.as_ref().ok()?.offset);
         position.end = ends.get(partition).and_then(|it| it.as_ref().ok()?.offset);
-        position.lag = position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0));
+        if !position.is_share {
+            position.lag = position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0));
+        }
         position.lag_ms = position.lag.filter(|_| position.oldest_unread().is_none()).map(|_| 0);
     }
 }

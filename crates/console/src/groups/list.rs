@@ -101,7 +101,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
-    let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
+    let ids: Vec<(&str, bool)> = groups.iter().map(|group| (group.id.as_str(), group.kind == "share")).collect();
     lag::in_records(context, &ids, &[]).await
 }
 

@@ -1,4 +1,4 @@
-//! The pages of consumer groups: lag, members, rebalances, offset reset and deletion.
+//! The pages of consumer and share groups: lag, members, rebalances, offset reset and deletion.
 
 mod delete;
 mod detail;
@@ -11,7 +11,7 @@ mod summaries;
 mod trend;
 
 use serde::Serialize;
-use vltava_client::{AdminError, ErrorCode, GroupDescription};
+use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind};
 
 use crate::frame::{Context, Error, Route, url};
 
@@ -87,6 +87,10 @@ impl Head {
             link: link(&group.group_id),
             tab,
         }
+    }
+
+    fn is_share(&self) -> bool {
+        self.kind == GroupKind::Share.name()
     }
 
     fn label(&self) -> &str {

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use serde::Serialize;
-use vltava_client::{AdminError, CommittedOffset, ErrorCode, PlannedOffset, TopicPartition};
+use vltava_client::{
+    AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupKind, PlannedOffset, TopicPartition,
+};
 
 use super::selection::{Selection, TARGETS};
 use super::{Head, describe};
@@ -89,8 +91,7 @@ impl Page {
     /// The page without a preview, and the group's committed offsets.
     async fn load(context: &Context) -> Result<(Page, Committed), Error> {
         let group = describe(context).await?;
-        let committed = context.admin().list_offsets_of_groups(std::slice::from_ref(&group.group_id)).await;
-        let committed = committed.into_values().next().transpose()?.unwrap_or_default();
+        let committed = current_offsets(context, &group).await?;
         let page = Page {
             group: Head::new(&group, "reset"),
             form: context.form(),
@@ -126,7 +127,11 @@ impl Page {
             }
         };
         let targets = partitions.into_iter().map(|partition| (partition, selection.target)).collect();
-        for (partition, planned) in context.admin().plan_group_offsets(&self.group.id, targets).await? {
+        let planned = match self.group.is_share() {
+            true => context.admin().plan_share_group_offsets(&self.group.id, targets).await?,
+            false => context.admin().plan_group_offsets(&self.group.id, targets).await?,
+        };
+        for (partition, planned) in planned {
             match planned {
                 Ok(planned) => self.changes.push(Change::new(&partition, committed.get(&partition).copied(), planned)),
                 Err(error) => self.skipped.push(format!("{partition}: {error}")),
@@ -135,6 +140,19 @@ impl Page {
         self.plan = self.changes.iter().map(Change::encode).collect::<Vec<_>>().join(" ");
         Ok(())
     }
+}
+
+/// The committed offsets, or the start offsets of a share group.
+async fn current_offsets(context: &Context, group: &GroupDescription) -> Result<Committed, Error> {
+    if group.kind != GroupKind::Share {
+        let committed = context.admin().list_offsets_of_groups(std::slice::from_ref(&group.group_id)).await;
+        return Ok(committed.into_values().next().transpose()?.unwrap_or_default());
+    }
+    let mut started = Committed::new();
+    for (partition, offset) in context.admin().list_share_group_offsets(&group.group_id).await? {
+        started.extend(offset?.start_offset.map(|start| (partition, start)));
+    }
+    Ok(started)
 }
 
 /// An error has the field and the message.
@@ -185,7 +203,7 @@ pub(super) async fn apply(context: Context) -> Outcome {
         page.plan(&context, &committed).await?;
         page.form.fail("The group's offsets have changed since the preview. Nothing was reset. Check the new preview.");
     } else if page.form.confirm(&page.group.id) {
-        match commit(&context, &page.group.id, &page.changes).await? {
+        match commit(&context, &page.group, &page.changes).await? {
             Ok(()) => {
                 let message = format!("Reset the offsets of {}.", fmt::plural(page.changes.len(), "partition"));
                 return context.redirect(&page.group.link, &message);
@@ -197,9 +215,18 @@ pub(super) async fn apply(context: Context) -> Outcome {
 }
 
 /// The inner error is a message for the form.
-async fn commit(context: &Context, group: &str, changes: &[Change]) -> Result<Result<(), String>, Error> {
-    let offsets: Vec<_> = changes.iter().map(|change| (change.key(), CommittedOffset::new(change.offset))).collect();
-    let outcomes = context.admin().alter_group_offsets(group, offsets).await?;
+async fn commit(context: &Context, group: &Head, changes: &[Change]) -> Result<Result<(), String>, Error> {
+    let outcomes = if group.is_share() {
+        let offsets: Committed = changes.iter().map(|change| (change.key(), change.offset)).collect();
+        match context.admin().alter_share_group_offsets(&group.id, &offsets).await {
+            Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => return Ok(Err(HAS_MEMBERS.to_owned())),
+            outcomes => outcomes?,
+        }
+    } else {
+        let offsets: Vec<_> =
+            changes.iter().map(|change| (change.key(), CommittedOffset::new(change.offset))).collect();
+        context.admin().alter_group_offsets(&group.id, offsets).await?
+    };
     let failures: Vec<_> = outcomes.iter().filter_map(|(key, it)| Some((key, it.as_ref().err()?))).collect();
     let Some(&(partition, error)) = failures.first() else { return Ok(Ok(())) };
     match (outcomes.len() - failures.len(), error.code()) {

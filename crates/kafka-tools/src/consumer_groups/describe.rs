@@ -6,7 +6,7 @@ use terminal::output::dash;
 use types::TopicPartition;
 use vltava_client::{Admin, Each, GroupDescription, GroupMember, Node, PartitionLag};
 
-use super::{ConsumerGroups, Trouble, complain};
+use super::{ConsumerGroups, Trouble, complain, unless_share};
 use crate::printed::Printed;
 
 /// Most columns are no narrower.
@@ -16,7 +16,7 @@ pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Prin
     let names = tool.groups(admin).await?;
     let mut groups = Vec::new();
     for outcome in admin.describe_groups(names).await.into_values() {
-        groups.push(outcome?);
+        groups.push(outcome.and_then(unless_share)?);
     }
     let nodes = match tool.state.is_some() {
         true => admin.nodes().await?,
@@ -195,7 +195,7 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
 }
 
 /// `orders:0,1;payments:2`.
-fn partitions(keys: &[TopicPartition]) -> String {
+pub(crate) fn partitions(keys: &[TopicPartition]) -> String {
     let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
     for key in keys {
         topics.entry(&key.topic).or_default().insert(key.partition);

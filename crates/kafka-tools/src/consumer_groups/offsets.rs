@@ -8,7 +8,7 @@ use commands::groups::{csv, partitions_of};
 use runtime::Clock;
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
-use vltava_client::{Admin, OffsetTarget};
+use vltava_client::{Admin, AdminError, Each, OffsetTarget, PlannedOffset};
 
 use super::{ConsumerGroups, Trouble, complain};
 use crate::exceptions::exception;
@@ -39,30 +39,7 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
             continue;
         }
         let targets = targets(tool, admin, &group, file.as_ref(), printed).await?;
-        let mut planned: BTreeMap<TopicPartition, i64> = BTreeMap::new();
-        let mut too_old = Vec::new();
-        for (key, outcome) in admin.plan_group_offsets(&group, targets).await? {
-            let plan = outcome.map_err(|error| Trouble::Cluster(exception(&error)))?;
-            if let Some(wanted) = plan.wanted {
-                let (side, offset) = if wanted > plan.offset {
-                    ("higher than latest", plan.offset)
-                } else {
-                    ("lower than earliest", plan.offset)
-                };
-                printed.error(format!(
-                    "New offset ({wanted}) is {side} offset for topic partition {key}. Value will be set to {offset}"
-                ));
-            }
-            if plan.no_record {
-                too_old.push(key.clone());
-            }
-            planned.insert(key, plan.offset);
-        }
-        for TopicPartition { topic, partition } in java::partitions(too_old) {
-            printed.line(format!(
-                "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
-            ));
-        }
+        let planned = new_offsets(admin.plan_group_offsets(&group, targets).await?, printed)?;
         if tool.execute {
             for outcome in admin.alter_group_offsets(&group, committed(planned.clone())).await?.into_values() {
                 outcome?;
@@ -79,6 +56,38 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
         false => show(&plans, printed),
     }
     Ok(())
+}
+
+/// The offsets of a plan. Prints a warning for each one that differs from its target.
+pub(crate) fn new_offsets(
+    plans: Each<TopicPartition, PlannedOffset>,
+    printed: &mut Printed,
+) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
+    let mut planned: BTreeMap<TopicPartition, i64> = BTreeMap::new();
+    let mut too_old = Vec::new();
+    for (key, outcome) in plans {
+        let plan = outcome?;
+        if let Some(wanted) = plan.wanted {
+            let (side, offset) = if wanted > plan.offset {
+                ("higher than latest", plan.offset)
+            } else {
+                ("lower than earliest", plan.offset)
+            };
+            printed.error(format!(
+                "New offset ({wanted}) is {side} offset for topic partition {key}. Value will be set to {offset}"
+            ));
+        }
+        if plan.no_record {
+            too_old.push(key.clone());
+        }
+        planned.insert(key, plan.offset);
+    }
+    for TopicPartition { topic, partition } in java::partitions(too_old) {
+        printed.line(format!(
+            "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
+        ));
+    }
+    Ok(planned)
 }
 
 fn offsets_file(tool: &ConsumerGroups, groups: &[String]) -> Result<Option<OffsetsFile>, Trouble> {
@@ -141,7 +150,7 @@ async fn partitions(
     Ok(partitions_of(admin, &topics.map_err(Trouble::Call)?, &mut fail).await)
 }
 
-fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
+pub(crate) fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
     let widest = |lengths: Vec<usize>| lengths.into_iter().max().unwrap_or(0).max(15);
     let group_width = widest(plans.iter().map(|(group, _)| group.len()).collect());
     let topics = plans.iter().flat_map(|(_, plan)| plan.iter().map(|(key, _)| key.topic.len()));
@@ -160,7 +169,7 @@ fn show(plans: &[(String, Vec<(TopicPartition, i64)>)], printed: &mut Printed) {
     printed.line("");
 }
 
-fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: bool, printed: &mut Printed) {
+pub(crate) fn export(plans: &[(String, Vec<(TopicPartition, i64)>)], one_group: bool, printed: &mut Printed) {
     for (group, plan) in plans {
         for (key, offset) in plan {
             printed.line(csv::line((!one_group).then_some(group.as_str()), key, *offset));

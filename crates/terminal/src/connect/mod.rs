@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Builder;
-use vltava_client::{Admin, AdminConfig, ConfigError};
+use vltava_client::{Admin, AdminConfig, ClientConfig, ConfigError};
 
 use crate::connect::settings::Settings;
 use crate::exit::Failure;
 use crate::output::Report;
-use crate::pairs::{Pairs, default};
+use crate::pairs::{Pairs, default, value};
 use crate::{login_file, parse, profiles, screen};
 
 /// A command that keeps waiting for an unreachable cluster reports the cause after this time.
@@ -66,14 +66,7 @@ impl Connect {
         let (config, warnings) =
             AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| self.explain(&error))?;
         settings.warn(&warnings);
-        let admin = Admin::new(config)?;
-        if settings.is_patient {
-            warn_while_unreachable(&admin);
-        }
-        Ok(match settings.timeout_ms {
-            Some(timeout_ms) => admin.within(Duration::from_millis(timeout_ms)),
-            None => admin,
-        })
+        settings.start_admin(config)
     }
 
     /// The library speaks of keys; what came from a flag is called by the flag's name.
@@ -98,6 +91,26 @@ impl Connect {
     /// The keys and values of [`Connect::settings`].
     pub fn pairs(&self) -> Result<Pairs, Failure> {
         Ok(self.settings(&[])?.pairs)
+    }
+}
+
+impl Settings {
+    /// An admin beside a producer or a consumer, whose configuration was read from these settings.
+    pub fn admin(&self, client: ClientConfig) -> Result<Admin, Failure> {
+        let configured = value(&self.pairs, "default.api.timeout.ms").and_then(|text| text.parse().ok());
+        let timeout = Duration::from_millis(configured.unwrap_or(DEFAULT_TIMEOUT_MS));
+        self.start_admin(AdminConfig::new(client).api_timeout(timeout))
+    }
+
+    fn start_admin(&self, config: AdminConfig) -> Result<Admin, Failure> {
+        let admin = Admin::new(config)?;
+        if self.is_patient {
+            warn_while_unreachable(&admin);
+        }
+        Ok(match self.timeout_ms {
+            Some(timeout_ms) => admin.within(Duration::from_millis(timeout_ms)),
+            None => admin,
+        })
     }
 }
 

@@ -1,0 +1,125 @@
+//! The share consumer and the administration of share groups.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use runtime::Random;
+use vltava_client::{
+    AcquireMode, ErrorCode, GroupKind, OffsetTarget, Producer, ProducerConfig, ProducerRecord, ShareConsumer,
+    ShareConsumerConfig, ShareRecord, TopicPartition,
+};
+
+use crate::subject::{Subject, eventually, unique};
+
+/// A partition with records, and a share group that starts at offset 0.
+struct Queue {
+    subject: Subject,
+    partition: TopicPartition,
+    group: String,
+}
+
+impl Queue {
+    async fn new(records: usize) -> Queue {
+        let subject = Subject::start().await;
+        let (topic, group) = (subject.topic(1).await, unique("workers"));
+        let producer = Producer::new(ProducerConfig::new(subject.servers.as_str())).unwrap();
+        for number in 0..records {
+            drop(producer.send(ProducerRecord::to(&topic).value(&number.to_string())).await.unwrap());
+        }
+        producer.close().await;
+        let queue = Queue { subject, partition: TopicPartition::new(topic, 0), group };
+        assert_eq!(queue.reset(0).await, None);
+        queue
+    }
+
+    async fn reset(&self, offset: i64) -> Option<ErrorCode> {
+        let offsets = [(self.partition.clone(), offset)].into();
+        let results = self.subject.admin().alter_share_group_offsets(&self.group, &offsets).await;
+        results.and_then(|it| it[&self.partition].clone()).err().map(|error| error.code().unwrap())
+    }
+
+    fn config(&self) -> ShareConsumerConfig {
+        let config = ShareConsumerConfig::new(self.subject.servers.as_str(), &self.group);
+        config.acquire_mode(AcquireMode::RecordLimit).fetch_max_wait(Duration::from_millis(50))
+    }
+
+    fn join(&self, config: ShareConsumerConfig) -> ShareConsumer {
+        let mut consumer = ShareConsumer::new(config).unwrap();
+        consumer.subscribe([&self.partition.topic]);
+        consumer
+    }
+}
+
+async fn take(consumer: &mut ShareConsumer, limit: usize) -> Vec<ShareRecord> {
+    let records = consumer.poll_at_most(limit, Duration::from_secs(60)).await.unwrap();
+    assert!((1..=limit).contains(&records.len()), "{} records", records.len());
+    records
+}
+
+#[tokio::test]
+async fn a_record_returns_with_the_next_count_until_it_is_finished() {
+    let (queue, random) = (Queue::new(300).await, Random::seeded(1));
+    let mut consumer = queue.join(queue.config());
+    let mut open: BTreeMap<i64, i16> = (0..300).map(|offset| (offset, 1)).collect();
+    while !open.is_empty() {
+        let mut records = take(&mut consumer, 1 + random.next_u64() as usize % 30).await;
+        records.sort_by_cached_key(|_| random.next_u64());
+        for record in records {
+            let (offset, count, choice) = (record.offset, record.delivery_count(), random.next_u64() % 5);
+            assert_eq!(open.remove(&offset), Some(count), "offset {offset}");
+            assert_eq!(record.value.as_deref(), Some(offset.to_string().as_bytes()));
+            if random.next_u64().is_multiple_of(20) {
+                record.renew();
+            }
+            match choice {
+                0 => record.accept(),
+                1 => record.reject(),
+                2 => record.release(),
+                _ => drop(record),
+            }
+            open.extend((choice > 1 && count < 5).then_some((offset, count + 1)));
+        }
+        if random.next_u64().is_multiple_of(3) {
+            consumer.commit().await.unwrap();
+        }
+    }
+    consumer.close().await.unwrap();
+    let offsets = queue.subject.admin().list_share_group_offsets(&queue.group).await.unwrap();
+    assert_eq!(offsets[&queue.partition].as_ref().unwrap().lag, Some(0));
+}
+
+#[tokio::test]
+async fn an_acknowledgement_fails_after_the_connection_has_closed() {
+    let queue = Queue::new(1).await;
+    let mut config = queue.config();
+    config.client.connections_max_idle = Duration::from_millis(500);
+    let mut first = queue.join(config);
+    let held = take(&mut first, 1).await.remove(0);
+    let mut second = queue.join(queue.config());
+    let again = take(&mut second, 1).await.remove(0);
+    assert_eq!((again.offset, again.delivery_count()), (0, 2));
+    held.accept();
+    assert!(first.commit().await.unwrap_err().partitions.contains_key(&queue.partition));
+    again.accept();
+    second.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn offsets_change_only_while_the_share_group_is_empty() {
+    let queue = Queue::new(10).await;
+    let (admin, group) = (queue.subject.admin(), &queue.group);
+    let mut consumer = queue.join(queue.config());
+    take(&mut consumer, 1).await.into_iter().for_each(ShareRecord::accept);
+    let described = admin.describe_groups([group]).await.remove(group).unwrap().unwrap();
+    assert_eq!((described.kind, &described.members[0].assignment), (GroupKind::Share, &vec![queue.partition.clone()]));
+    assert_eq!(queue.reset(7).await, Some(ErrorCode::NonEmptyGroup));
+    drop(consumer);
+    eventually("a dropped consumer leaves", async || queue.reset(7).await.is_none()).await;
+    let targets = [(queue.partition.clone(), OffsetTarget::ShiftBy(-2))].into();
+    let planned = admin.plan_share_group_offsets(group, targets).await.unwrap();
+    assert_eq!(planned[&queue.partition].as_ref().unwrap().offset, 5);
+    let deleted = admin.delete_share_group_offsets(group, &[queue.partition.topic.to_string()]).await.unwrap();
+    assert_eq!(Vec::from_iter(deleted.into_values()), [Ok(())]);
+    assert!(admin.list_share_group_offsets(group).await.unwrap().is_empty());
+}

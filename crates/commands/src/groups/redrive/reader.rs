@@ -1,0 +1,90 @@
+//! Reads single records by offset. Rising offsets of one partition are served from the same fetch.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use terminal::exit::Failure;
+use tokio::time::{Instant, sleep};
+use types::{ErrorCode, TopicPartition};
+use vltava_client::{Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
+
+const FETCH_BYTES: usize = 256 * 1024;
+const MAX_CACHED_PARTITIONS: usize = 64;
+/// The pause after a response without records, which a quota or an open transaction causes.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Reader {
+    admin: Admin,
+    fetched: BTreeMap<TopicPartition, FetchedRecords>,
+}
+
+impl Reader {
+    pub(super) fn new(admin: &Admin) -> Reader {
+        Reader { admin: admin.clone(), fetched: BTreeMap::new() }
+    }
+
+    /// The offsets that a partition has.
+    pub(super) async fn offsets(&self, partition: &TopicPartition) -> Result<Range<i64>, AdminError> {
+        let list = async |spec| {
+            let mut listed =
+                self.admin.list_offsets([(partition.clone(), spec)], IsolationLevel::ReadUncommitted).await;
+            listed.remove(partition).transpose()?.and_then(|it| it.offset).ok_or(AdminError::Unanswered("list_offsets"))
+        };
+        Ok(list(OffsetSpec::Earliest).await?..list(OffsetSpec::Latest).await?)
+    }
+
+    /// The first committed record in the range. `None` only if the log shows that there is none.
+    pub(super) async fn first(
+        &mut self,
+        partition: &TopicPartition,
+        mut range: Range<i64>,
+    ) -> Result<Option<ConsumerRecord>, Failure> {
+        let deadline = Instant::now() + self.admin.timeout();
+        while !range.is_empty() {
+            if let Some(records) = self.fetched.get_mut(partition).filter(|it| it.next_offset() <= range.start) {
+                for record in records.by_ref() {
+                    let record = record?;
+                    if record.offset >= range.start {
+                        return Ok((record.offset < range.end).then_some(record));
+                    }
+                }
+                range.start = range.start.max(records.next_offset());
+                self.fetched.remove(partition);
+            } else if Instant::now() >= deadline {
+                return Err(Failure::new(format!(
+                    "cannot read offset {} of {partition}: check for an open transaction or a quota, and try again",
+                    range.start
+                )));
+            } else {
+                match self.fetch(partition, &mut range).await {
+                    Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => break,
+                    result => result.map_err(|error| Failure::from(error).about(partition))?,
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fetches from the start of the range. If there are no records, it narrows the range to what the log has.
+    async fn fetch(&mut self, partition: &TopicPartition, range: &mut Range<i64>) -> Result<(), AdminError> {
+        let wanted = [(partition.clone(), range.start)];
+        match self.admin.fetch_records(&wanted, FETCH_BYTES, IsolationLevel::ReadCommitted).await.remove(partition) {
+            Some(Ok(records)) if records.size() > 0 => {
+                if self.fetched.len() >= MAX_CACHED_PARTITIONS {
+                    self.fetched.clear();
+                }
+                self.fetched.insert(partition.clone(), records);
+            }
+            Some(Err(error)) if error.code() != Some(ErrorCode::OffsetOutOfRange) => return Err(error),
+            _ => {
+                let stored = self.offsets(partition).await?;
+                *range = range.start.max(stored.start)..range.end.min(stored.end);
+                if range.start < range.end {
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}

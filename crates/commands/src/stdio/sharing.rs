@@ -1,0 +1,86 @@
+//! Prints the records of a share group. A record is acknowledged only after standard output has taken it; all other
+//! records are released.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use terminal::exit::Failure;
+use terminal::stop::Stop;
+use tokio::time::Instant;
+use vltava_client::{ShareConsumer, ShareRecord};
+
+use super::reading::{Outcome, POLL, write};
+
+/// How a printed record is acknowledged.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+pub enum Acknowledgement {
+    /// The record is processed.
+    #[default]
+    Accept,
+    /// The record is delivered again, up to the group's delivery limit.
+    Release,
+    /// The record is not delivered again, and goes to the group's dead letter topic if there is one.
+    Reject,
+}
+
+/// Prints until `count` records, Ctrl-C, or `is_idle`, which is called after each empty poll with the time since the
+/// last record or change of the assignment.
+pub async fn run(
+    mut consumer: ShareConsumer,
+    count: Option<u64>,
+    mut is_idle: impl AsyncFnMut(&ShareConsumer, Duration) -> Result<bool, Failure>,
+    mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
+) -> Result<Outcome, Failure> {
+    let mut outcome = Outcome { printed: 0, idle: false, unread: false };
+    let (mut stop, mut last, mut partitions) = (Stop::new()?, Instant::now(), 0);
+    let work = async {
+        while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
+            let left = count.and_then(|count| usize::try_from(count - outcome.printed).ok()).unwrap_or(usize::MAX);
+            let (mut text, mut printed) = (Vec::new(), Vec::new());
+            let next = async {
+                for record in consumer.poll_at_most(left, POLL).await?.into_iter().take(left) {
+                    printed.push((print(&record, &mut text).await?, record));
+                }
+                if printed.is_empty() {
+                    let assigned = consumer.assignment().len();
+                    if std::mem::replace(&mut partitions, assigned) != assigned {
+                        last = Instant::now();
+                    }
+                    outcome.idle = is_idle(&consumer, last.elapsed()).await?;
+                }
+                Ok::<(), Failure>(())
+            };
+            let result = tokio::select! {
+                biased;
+                () = stop.asked() => break,
+                result = next => result,
+            };
+            outcome.unread = !stop.finish(write(text)).await.unwrap_or(Ok(false))?;
+            if !outcome.unread && !printed.is_empty() {
+                outcome.printed += printed.len() as u64;
+                printed.into_iter().for_each(acknowledge);
+                if let Some(Err(error)) = stop.finish(consumer.commit()).await {
+                    terminal::warn(&error.to_string());
+                }
+                last = Instant::now();
+            }
+            result?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let result = work.await;
+    match stop.finish(consumer.close()).await {
+        Some(Ok(())) => {}
+        Some(Err(error)) => terminal::warn(&error.to_string()),
+        None => terminal::warn("the cluster did not respond: the last printed records may be delivered again"),
+    }
+    result.map(|()| outcome)
+}
+
+fn acknowledge((acknowledgement, record): (Acknowledgement, ShareRecord)) {
+    match acknowledgement {
+        Acknowledgement::Accept => record.accept(),
+        Acknowledgement::Release => record.release(),
+        Acknowledgement::Reject => record.reject(),
+    }
+}

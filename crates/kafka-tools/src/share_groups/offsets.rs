@@ -1,0 +1,82 @@
+//! `--reset-offsets` and `--delete-offsets` for a share group without members.
+
+use std::collections::BTreeMap;
+
+use commands::groups::offsets_file::OffsetsFile;
+use runtime::Clock;
+use terminal::exit::Failure;
+use types::{ErrorCode, TopicPartition};
+use vltava_client::{Admin, OffsetTarget};
+
+use super::{ShareGroups, table};
+use crate::consumer_groups::complain;
+use crate::consumer_groups::offsets::{export, new_offsets, show};
+use crate::java;
+use crate::printed::{Printed, failure, message};
+use crate::streams_application_reset::partitions;
+
+pub(super) async fn reset(
+    tool: &ShareGroups,
+    admin: &Admin,
+    group: &str,
+    printed: &mut Printed,
+) -> Result<(), Failure> {
+    if !tool.execute && !tool.dry_run {
+        return Err(Failure::new("--reset-offsets needs --execute or --dry-run"));
+    }
+    match admin.describe_share_groups(&[group.to_owned()]).await.remove(group) {
+        Some(Ok(described)) if !described.members.is_empty() => {
+            return Err(Failure::new(format!("Share group '{}' is not empty.", terminal::name(group))));
+        }
+        Some(Err(error)) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(failure(error)),
+        _ => {}
+    }
+    let planned = admin.plan_share_group_offsets(group, targets(tool, admin, group).await?).await;
+    let offsets = planned.and_then(|planned| new_offsets(planned, printed)).map_err(failure)?;
+    if tool.execute && !offsets.is_empty() {
+        for (key, result) in admin.alter_share_group_offsets(group, &offsets).await.map_err(failure)? {
+            result.map_err(|error| failure(error).about(key))?;
+        }
+    }
+    let keys = java::partitions(offsets.keys().cloned().collect());
+    let plans = [(group.to_owned(), keys.into_iter().map(|key| (key.clone(), offsets[&key])).collect())];
+    if tool.export {
+        export(&plans, true, printed)
+    } else {
+        show(&plans, printed)
+    }
+    Ok(())
+}
+
+async fn targets(
+    tool: &ShareGroups,
+    admin: &Admin,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, OffsetTarget>, Failure> {
+    let target = tool.target.target();
+    if let Some(path) = &target.from_file {
+        let file = OffsetsFile::read(path)?;
+        return file.check_use(&tool.group).map(|()| file.targets(group));
+    }
+    let missing = || Failure::new("--reset-offsets needs a target, such as --to-earliest or --to-offset");
+    let target = target.shared(Clock::system().now_ms()).ok_or_else(missing)?;
+    let keys = if tool.all_topics {
+        admin.list_share_group_offsets(group).await.map_err(failure)?.into_keys().collect()
+    } else if tool.topic.is_empty() {
+        return Err(Failure::new("--reset-offsets needs --topic, --all-topics or --from-file"));
+    } else {
+        partitions(admin, &tool.topic).await?
+    };
+    Ok(keys.into_iter().map(|key| (key, target)).collect())
+}
+
+pub(super) async fn delete(admin: &Admin, group: &str, topics: &[String], printed: &mut Printed) {
+    let results = admin.delete_share_group_offsets(group, topics).await.unwrap_or_else(|error| {
+        complain(printed, &message(&error));
+        topics.iter().map(|topic| (topic.clone(), Err(error.clone()))).collect()
+    });
+    let rows = results.into_iter().map(|(topic, result)| {
+        vec![topic, result.map_or_else(|error| format!("Error: {}", message(&error)), |()| "Successful".to_owned())]
+    });
+    printed.text(format!("\n{}", table(&[("TOPIC", 15), ("STATUS", 0)], rows.collect(), false)));
+}
