@@ -60,6 +60,14 @@ pub struct Measurement {
     pub clear_cpu_seconds: f64,
     /// Bytes of the batches of then.
     pub clear_bytes: u64,
+    /// The share of the machine's CPU time, 0 to 1, that the application's clients used.
+    pub client_share: f64,
+    /// The application could not send all records of its schedule.
+    pub is_overloaded: bool,
+    /// Bytes per second of a raw consumer beside or after the load.
+    pub read_rate: f64,
+    /// Bytes per second of `kafka-producer-perf-test` and `kafka-consumer-perf-test`.
+    pub perf_test_rates: [f64; 2],
     /// Requests answered.
     pub requests: u64,
     /// Records written or read.

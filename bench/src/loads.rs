@@ -21,6 +21,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use types::TimestampMs;
 
 /// The time that records carry.
-fn now_ms() -> TimestampMs {
+pub fn now_ms() -> TimestampMs {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as TimestampMs)
 }

@@ -22,6 +22,21 @@ pub fn process_cpu_seconds(pid: u32) -> Result<f64, Failure> {
     process_ticks(&text).map(seconds).ok_or_else(|| Failure::new(format!("{path} is not what it should be: {text}")))
 }
 
+/// CPU time of a JVM's JIT compiler threads; 0 for any other process.
+pub fn compiler_cpu_seconds(pid: u32) -> f64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    seconds(stats.filter(|stat| stat.contains(" CompilerThre")).filter_map(|stat| process_ticks(&stat)).sum())
+}
+
+/// Bytes that a process has read from disks, not from the page cache.
+pub fn disk_read_bytes(pid: u32) -> Result<u64, Failure> {
+    let path = format!("/proc/{pid}/io");
+    let text = fs::read_to_string(&path).within(&path)?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
+    bytes.ok_or_else(|| Failure::new(format!("{path} has no read_bytes")))
+}
+
 /// CPU time that everything on the machine has used, the kernel's own threads included; time stolen by the host is not.
 pub fn busy_cpu_seconds() -> Result<f64, Failure> {
     machine_seconds(&BUSY)

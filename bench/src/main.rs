@@ -1,12 +1,12 @@
 //! Benchmarks of whole brokers: Apache Kafka and Vltava side by side, interleaved, in one run; the result is ratios.
 //!
 //! ```text
-//! run ── servers (started once) ── warm-up ── for each row: A B A B … ── report
+//! run ── servers (started once) ── for each row: warm-up ── A B A B … ── report
 //!                                              │
 //!                          pages → quiet? → leg: topic → load between two looks at the meter → verify → delete
 //! ```
 //!
-//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `README.md` the method. Apart from that,
+//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `docs/benchmarks.md` the method. Apart from that,
 //! `authorizer.rs` measures decisions on access without any server.
 #![allow(
     clippy::disallowed_methods,
@@ -17,6 +17,7 @@ mod authorizer;
 mod controller;
 mod failure;
 mod floors;
+mod instructions;
 mod jars;
 mod leg;
 mod loads;
@@ -30,7 +31,10 @@ mod rows;
 mod run;
 mod scratch;
 mod servers;
+mod slow_disk;
+mod tool;
 mod verify;
+mod warm_up;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -58,6 +62,8 @@ enum Verb {
     Authorizer,
     /// Measures the controller alone in a large simulated cluster.
     Controller(controller::Options),
+    /// Counts the instructions of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
+    Instructions(instructions::Options),
     /// The `vltava-client` producer of the failover benchmarks.
     #[command(hide = true)]
     Producer(own_producer::Options),
@@ -88,6 +94,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         }
         Verb::Authorizer => authorizer::run(),
         Verb::Controller(options) => controller::run(&options),
+        Verb::Instructions(options) => instructions::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }

@@ -1,14 +1,15 @@
-//! Drops a node's packets with nftables. Rules are added only in a network namespace that the run has created.
+//! Drops or delays a node's packets with nftables. Rules are added only in a network namespace that the run has created.
 //!
 //! All nodes use the loopback address. Each runs with its client port as its group id, which identifies its packets.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
 use crate::failure::{Failure, Within};
 use crate::scratch::Place;
-use crate::servers::run_to_end;
+use crate::tool::{self, Tool, run};
 
 /// Holds the identity of the namespace in which the run was started.
 const PARENT_NAMESPACE: &str = "BENCH_PARENT_NAMESPACE";
@@ -21,16 +22,16 @@ pub fn is_private() -> bool {
 
 /// Fails if this user or machine cannot drop packets.
 pub fn check_support() -> Result<(), Failure> {
-    run("unshare", &["--net", "sh", "-c", "ip link set lo up && nft add table inet bench"])
+    run("unshare", &["--net", "--mount", "sh", "-c", "ip link set lo up && nft add table inet bench"])
 }
 
-/// Starts this program again in a new network namespace, unless it is there already.
+/// Starts this program again in new network and mount namespaces, unless it is there already.
 pub fn enter_namespace() -> Result<(), Failure> {
     if is_private() {
-        return run("ip", &["link", "set", "lo", "up"]);
+        return ip("link set lo up");
     }
     let mut command = Command::new("unshare");
-    command.arg("--net").arg(env::current_exe()?).args(env::args_os().skip(1));
+    command.args(["--net", "--mount"]).arg(env::current_exe()?).args(env::args_os().skip(1));
     Err(command.env(PARENT_NAMESPACE, fs::read_link(OWN_NAMESPACE)?).exec()).within("unshare")
 }
 
@@ -54,12 +55,70 @@ pub fn heal() -> Result<(), Failure> {
     nft("delete table inet bench")
 }
 
-fn nft(rules: &str) -> Result<(), Failure> {
-    if is_private() { run("nft", &[rules]) } else { Err(Failure::new("the run has no network namespace of its own")) }
+/// Adds 2 ms to the round trip between nodes until it is dropped.
+///
+/// Packets from a node to another's listener pass through `bench/devices/slow_link.c`. These are requests and TCP
+/// acknowledgements. The records travel in the other direction, so the delay takes little CPU time.
+pub struct SlowLink {
+    _device: Tool,
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<(), Failure> {
-    let mut command = Command::new(program);
-    command.args(arguments);
-    run_to_end(command, program)
+impl SlowLink {
+    const DELAY_US: &str = "2000";
+
+    /// Delays the existing and the new connections between these nodes.
+    pub fn between(nodes: &[&Place], directory: &Path) -> Result<SlowLink, Failure> {
+        require_namespace()?;
+        let mut command = tool::compile("devices/slow_link.c", None, directory)?;
+        let device = Tool::spawn("slow_link", command.args(["slow", Self::DELAY_US]), directory)?;
+        device.next_line()?;
+        let link = SlowLink { _device: device };
+        for setting in ["route_localnet", "accept_local"] {
+            fs::write(format!("/proc/sys/net/ipv4/conf/slow/{setting}"), "1").within(setting)?;
+        }
+        ip("link set slow mtu 65535 up")?;
+        ip("route add default dev slow table 2")?;
+        // The rule for marked packets must come before the one for local addresses.
+        ["rule add pref 2 lookup local", "rule add pref 1 fwmark 2 lookup 2", "rule del pref 0"]
+            .into_iter()
+            .try_for_each(ip)?;
+        let ports =
+            nodes.iter().map(|it| format!("{}, {}", it.port, it.controller_port)).collect::<Vec<_>>().join(", ");
+        nft(&format!(
+            "table ip slow {{ chain sent {{ type route hook output priority 0; \
+               meta skgid {{ {ports} }} tcp dport {{ {ports} }} meta mark set 2; }}; }}"
+        ))?;
+        Ok(link)
+    }
+
+    /// Fails if the nodes' packets have bypassed the delay.
+    pub fn check_used(self) -> Result<(), Failure> {
+        // The kernel sends a few packets on any new interface.
+        const MIN_PACKETS: u64 = 20;
+        let counters = fs::read_to_string("/proc/self/net/dev")?;
+        let line = counters.lines().find_map(|line| line.trim().strip_prefix("slow:"));
+        let packets = line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
+        if packets >= Some(MIN_PACKETS) { Ok(()) } else { Err(Failure::new("the nodes' packets were not delayed")) }
+    }
+}
+
+impl Drop for SlowLink {
+    fn drop(&mut self) {
+        // These fail only for steps that `between` did not reach.
+        let _ = nft("delete table ip slow");
+        let _ = ["rule add pref 0 lookup local", "rule del pref 1", "rule del pref 2"].map(ip);
+    }
+}
+
+/// Fails outside the run's own namespaces, where a change would affect other processes.
+pub fn require_namespace() -> Result<(), Failure> {
+    if is_private() { Ok(()) } else { Err(Failure::new("the run has no namespace of its own")) }
+}
+
+fn nft(rules: &str) -> Result<(), Failure> {
+    require_namespace().and_then(|()| run("nft", &[rules]))
+}
+
+fn ip(arguments: &str) -> Result<(), Failure> {
+    require_namespace().and_then(|()| run("ip", &arguments.split(' ').collect::<Vec<_>>()))
 }

@@ -67,7 +67,11 @@ impl Ballast {
 pub fn evict(directory: &Path) -> Result<(), Failure> {
     for entry in fs::read_dir(directory).within(directory.display())? {
         let path = entry.within(directory.display())?.path();
-        let file = File::open(&path).within(path.display())?;
+        let file = match File::open(&path) {
+            // The broker has deleted a snapshot meanwhile.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            opened => opened.within(path.display())?,
+        };
         // Pages that are not written back yet cannot leave.
         file.sync_all().within(path.display())?;
         forget(&file).within(path.display())?;

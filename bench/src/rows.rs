@@ -14,6 +14,7 @@ use crate::loads::{
     rebalance, start, topics, transactions,
 };
 use crate::raw::member::Protocol;
+use crate::servers::cluster::Setup;
 
 /// `--rows` accepts this name for all rows on three nodes.
 const CLUSTER_ROWS: &str = "cluster";
@@ -90,13 +91,13 @@ enum Load {
     Compaction(Content),
     Encrypted(&'static Load),
     Flood { records_per_second: u64, value_bytes: usize },
-    Cluster(cluster::Load),
+    Cluster(cluster::Load, Setup),
 }
 
 impl Row {
-    /// All rows, in the order in which they are run and reported.
+    /// All rows, in the order in which they are reported.
     pub fn all() -> impl Iterator<Item = &'static Row> {
-        table::ROWS.iter().chain(table::cluster::ROWS)
+        table::ROWS.iter().chain(table::applications::ROWS.iter().copied().flatten()).chain(table::cluster::ROWS)
     }
 
     /// The rows that are named, in the table's order; all where none is.
@@ -113,7 +114,18 @@ impl Row {
 
     /// Its load, if it runs on three nodes.
     pub fn cluster_load(&self) -> Option<cluster::Load> {
-        if let Load::Cluster(load) = self.load { Some(load) } else { None }
+        if let Load::Cluster(load, _) = self.load { Some(load) } else { None }
+    }
+
+    /// The setup of its cluster.
+    pub fn setup(&self) -> Setup {
+        if let Load::Cluster(_, setup) = self.load { setup } else { Setup::Plain }
+    }
+
+    /// True if it changes the network or mounts a disk, which needs root.
+    pub fn needs_namespace(&self) -> bool {
+        matches!(self.setup(), Setup::RoundTrip | Setup::SlowDisk)
+            || self.cluster_load().is_some_and(cluster::Load::drops_packets)
     }
 
     /// Makes one leg.
@@ -173,7 +185,7 @@ impl Load {
             Load::Compaction(content) => compaction::run(leg, content),
             Load::Flood { records_per_second, value_bytes } => flood::run(leg, *records_per_second, *value_bytes),
             Load::Encrypted(load) => encrypted::run(leg, |leg| load.measure(leg)),
-            Load::Cluster(_) => Err(Failure::new("this load needs a cluster, not a single node")),
+            Load::Cluster(..) => Err(Failure::new("this load needs a cluster, not a single node")),
         }
     }
 }
@@ -194,7 +206,7 @@ mod tests {
     #[test]
     fn cluster_selects_exactly_the_rows_on_three_nodes() {
         let selected = Row::select(&["cluster".to_owned()]).unwrap();
-        assert_eq!(selected.len(), table::cluster::ROWS.len());
+        assert_eq!(selected.len(), Row::all().count() - table::ROWS.len());
         assert!(selected.iter().all(|row| row.name.starts_with("cluster-")));
     }
 }

@@ -1,23 +1,24 @@
-//! A run: both servers started once, warmed up, then leg after leg in turn, row by row. The rows on three nodes follow.
+//! A run: the servers start once. Each row warms them up and measures them in turn. The rows on three nodes follow.
 
 mod cluster;
+mod results;
 
-use std::fs;
+use std::cell::OnceCell;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 
 use crate::failure::{Failure, Within};
 use crate::leg::{Door, Leg, Measurement};
-use crate::report::{Report, Round, RowResult, markdown, plot};
 use crate::rows::Row;
 use crate::scratch::Scratch;
 use crate::servers::certificate::Certificate;
 use crate::servers::kafka::Kafka;
 use crate::servers::vltava::Vltava;
 use crate::servers::{Program, Server, find_program, more_listeners};
-use crate::{jars, machine, meter, network, pages};
+use crate::{jars, machine, meter, network, pages, warm_up};
 
 /// A machine of which others take more than this is not quiet.
 const NOISE_LIMIT: f64 = 0.05;
@@ -25,7 +26,9 @@ const NOISE_LIMIT: f64 = 0.05;
 const BROKER_CPU: usize = 0;
 const CLIENT_CPU: usize = 1;
 
-const WARM_UP: Duration = Duration::from_secs(30);
+/// The first warm-up after a start may take this many times the limit.
+const FIRST_WARM_UP_FACTOR: u32 = 4;
+const WARM_UP: Duration = Duration::from_secs(120);
 const QUICK_WARM_UP: Duration = Duration::from_secs(10);
 const SECONDS: f64 = 5.0;
 const QUICK_SECONDS: f64 = 2.0;
@@ -47,13 +50,19 @@ pub struct Options {
     /// How long one timed run lasts [default: 5, with --quick 2].
     #[arg(long)]
     seconds: Option<f64>,
+    /// The longest warm-up of a row in seconds; four times that after a start [default: 120, with --quick 10].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    warm_up: Option<u64>,
     /// Short timed runs after a short warm-up: for a first look, not for publication.
     #[arg(long)]
     quick: bool,
     /// The Vltava binary to measure; without this, the `dist` profile is built.
     #[arg(long)]
     vltava: Option<PathBuf>,
-    /// A Python that has confluent-kafka, for the failover rows; without this, one is installed into bench/.cache.
+    /// An earlier Vltava binary, which is measured too.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// A Python that has confluent-kafka, for the rows with librdkafka; without this, one is installed into bench/.cache.
     #[arg(long)]
     python: Option<PathBuf>,
     /// The jars of Apache Kafka; without this they are fetched from Maven Central (about 127 MB), once.
@@ -68,7 +77,7 @@ pub struct Options {
     /// Keeps the broker on CPU 0 and the client on CPU 1.
     #[arg(long)]
     pin: bool,
-    /// Writes the report here, and a plot beside it.
+    /// Writes the report here after each row, and a plot beside it.
     #[arg(long)]
     report: Option<PathBuf>,
     /// Where the servers keep their data during the run.
@@ -105,7 +114,7 @@ impl Options {
     }
 
     fn warm_up(&self) -> Duration {
-        if self.quick { QUICK_WARM_UP } else { WARM_UP }
+        self.warm_up.map_or(if self.quick { QUICK_WARM_UP } else { WARM_UP }, Duration::from_secs)
     }
 
     fn kafka(&self) -> Result<Kafka, Failure> {
@@ -125,21 +134,26 @@ struct Contestant {
 /// Measures and reports.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let mut rows = Row::select(&options.rows)?;
-    let drops_packets = |row: &&Row| row.cluster_load().is_some_and(|load| load.drops_packets());
     let mut warnings = Vec::new();
-    if rows.iter().any(drops_packets)
+    if rows.iter().any(|row| row.needs_namespace())
         && let Err(failure) = network::check_support()
     {
-        let warning = format!("skipped the benchmarks that drop packets, which need root, ip and nft: {failure}");
+        let warning = format!(
+            "skipped the benchmarks that change the network or the disk, which need root, ip and nft: {failure}"
+        );
         eprintln!("warning: {warning}");
         warnings.push(warning);
-        rows.retain(|row| !drops_packets(row));
+        rows.retain(|row| !row.needs_namespace());
     }
     let duration = options.leg_duration()?;
-    let programs = programs(options)?;
+    let mut contestants = label(programs(options)?);
+    if let Some(binary) = &options.baseline {
+        let baseline = Contestant { label: "Baseline".to_owned(), program: Program::Vltava(Vltava::find(binary)?) };
+        contestants.insert(contestants.len() - 1, baseline);
+    }
     let plan = cluster::Plan::new(options, &rows)?;
     // After the downloads, because the namespace has only a loopback interface.
-    if rows.iter().any(drops_packets) {
+    if rows.iter().any(|row| row.needs_namespace()) {
         network::enter_namespace()?;
     }
     machine::raise_open_files_limit();
@@ -148,16 +162,15 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         pin()?;
     }
     let certificate = Certificate::create(scratch.directory())?;
-    let contestants = label(programs);
     let rows: Vec<_> = rows.into_iter().filter(|row| row.cluster_load().is_none()).collect();
     let servers = if rows.is_empty() { Vec::new() } else { start(&contestants, &scratch, &certificate)? };
-    let mut run = Run { contestants, servers, certificate, scratch, warnings, legs: 0 };
-    run.warm_up(&rows, options.warm_up());
-    let mut results: Vec<_> = rows.iter().map(|row| run.row(row, options.rounds_of(row), duration)).collect();
+    let (outcomes, facts, begin) = (HashMap::new(), OnceCell::new(), Instant::now());
+    let mut run =
+        Run { options, contestants, servers, certificate, scratch, outcomes, warnings, facts, begin, legs: 0 };
+    rows.iter().for_each(|row| run.row(row, duration));
     run.servers.clear();
-    results.extend(run.cluster_rows(&plan));
-    let report = run.report(options, results, duration);
-    publish(&report, options)
+    run.cluster_rows(&plan);
+    run.publish()
 }
 
 /// The reference comes first, the program that is judged last.
@@ -201,51 +214,48 @@ fn start(contestants: &[Contestant], scratch: &Scratch, certificate: &Certificat
     contestants.iter().map(start).collect()
 }
 
-struct Run {
+struct Run<'a> {
+    options: &'a Options,
     contestants: Vec<Contestant>,
     // One for each contestant during the rows on one node. Before the scratch directory, so that they are dropped first.
     servers: Vec<Server>,
     certificate: Certificate,
     scratch: Scratch,
+    /// The rounds by row name and contestant.
+    outcomes: HashMap<(&'static str, usize), Vec<Result<Measurement, Failure>>>,
     warnings: Vec<String>,
+    facts: OnceCell<Vec<String>>,
+    begin: Instant,
     legs: u32,
 }
 
-impl Run {
+impl Run<'_> {
     /// Every server does what it will be measured at; a JVM is ten times slower in its first seconds.
-    fn warm_up(&mut self, rows: &[&Row], total: Duration) {
-        let rows: Vec<_> = rows.iter().filter(|row| row.warms_up()).collect();
-        if rows.is_empty() {
-            return;
-        }
-        let share = total / rows.len() as u32;
+    fn warm_up(&mut self, row: &Row) {
+        let limit = self.options.warm_up() * if self.legs == 0 { FIRST_WARM_UP_FACTOR } else { 1 };
         for index in 0..self.contestants.len() {
-            eprintln!("warming up {} for {} s", self.contestants[index].label, total.as_secs());
-            for row in &rows {
-                if let Err(failure) = self.leg(row, index, row.warm_up_duration(share)) {
-                    self.warn(format!("{}: warm-up of {}: {failure}", self.contestants[index].label, row.name));
-                }
+            let pids = [self.servers[index].pid()];
+            let outcome = warm_up::run(&pids, limit, |step| self.leg(row, index, row.warm_up_duration(step)));
+            if let Some(warning) = outcome.unwrap_or_else(|failure| Some(format!("warm-up: {failure}"))) {
+                self.warn(row, index, &warning);
             }
         }
     }
 
-    fn row(&mut self, row: &'static Row, rounds: u32, duration: Duration) -> RowResult {
+    fn row(&mut self, row: &Row, duration: Duration) {
+        if row.warms_up() {
+            self.warm_up(row);
+        }
         let mut written = pages::LEAST;
-        let mut result = RowResult { row, rounds: Vec::new() };
-        for number in 1..=rounds {
-            let mut outcomes = Vec::new();
+        for _ in 0..self.options.rounds_of(row) {
+            let mut most = None;
             for index in 0..self.contestants.len() {
                 let outcome = self.prepared_leg(row, index, duration, written);
-                self.progress(row, number, rounds, index, &outcome);
-                outcomes.push(outcome);
+                most = most.max(outcome.as_ref().ok().map(|measurement| measurement.written_bytes));
+                self.record(row, index, outcome);
             }
-            let most = outcomes.iter().flatten().map(|measurement| measurement.written_bytes).max();
             written = most.unwrap_or(written);
-            if let Some(subject) = outcomes.pop() {
-                result.rounds.push(Round { reference: outcomes.pop(), subject });
-            }
         }
-        result
     }
 
     fn prepared_leg(
@@ -258,26 +268,13 @@ impl Run {
         pages::back(self.scratch.directory(), written)?;
         let noise = meter::share_of_others(vec![self.servers[index].pid()], self.bystander(index).map(Server::pid))?;
         self.warn_of_noise(row, index, noise);
-        let measurement = self.leg(row, index, duration)?;
-        self.warn_of_host(row, index, &measurement);
-        Ok(measurement)
+        self.leg(row, index, duration)
     }
 
     fn warn_of_noise(&mut self, row: &Row, index: usize, noise: f64) {
         if noise > NOISE_LIMIT {
-            let label = &self.contestants[index].label;
-            self.warn(format!(
-                "{}, {label}: before a timed run, other processes took {:.0} % of the machine",
-                row.name,
-                noise * 100.0
-            ));
-        }
-    }
-
-    fn warn_of_host(&mut self, row: &Row, index: usize, measurement: &Measurement) {
-        if measurement.is_disturbed() {
-            let (label, stolen) = (&self.contestants[index].label, measurement.stolen_share * 100.0);
-            self.warn(format!("{}, {label}: during a timed run, the host took {stolen:.0} % of the machine", row.name));
+            let percent = noise * 100.0;
+            self.warn(row, index, &format!("before a timed run, other processes took {percent:.0} % of the machine"));
         }
     }
 
@@ -298,58 +295,4 @@ impl Run {
     fn bystander(&self, index: usize) -> Option<&Server> {
         self.servers.iter().enumerate().find(|(other, _)| *other != index).map(|(_, server)| server)
     }
-
-    fn progress(&self, row: &Row, number: u32, rounds: u32, index: usize, outcome: &Result<Measurement, Failure>) {
-        let label = &self.contestants[index].label;
-        let said = match outcome {
-            Ok(measurement) => markdown::figures(row, measurement),
-            Err(failure) => format!("FAILED: {failure}"),
-        };
-        eprintln!("{:<17} {number}/{rounds} {label:<10} {said}", row.name);
-    }
-
-    fn warn(&mut self, warning: String) {
-        eprintln!("warning: {warning}");
-        self.warnings.push(warning);
-    }
-
-    fn report(&self, options: &Options, rows: Vec<RowResult>, duration: Duration) -> Report {
-        let (subject, references) = match self.contestants.split_last() {
-            Some((subject, rest)) => (subject.label.clone(), rest.first().map(|contestant| contestant.label.clone())),
-            None => (String::new(), None),
-        };
-        let arguments = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
-        let mut facts = vec![
-            format!("Command: `bench {arguments}`."),
-            format!("Machine: {}. The brokers and the clients share it.", machine::describe(self.scratch.directory())),
-        ];
-        facts.extend(self.contestants.iter().map(|it| format!("{}: {}.", it.label, it.program.description())));
-        facts.push(format!(
-            "Up to {} rounds of {} s for each broker in turn, after {} s of warm-up{}{}.",
-            options.rounds(),
-            duration.as_secs_f64(),
-            options.warm_up().as_secs(),
-            if options.pin { "; broker pinned to one CPU, client to another" } else { "" },
-            if options.quick { "; a quick look, not for publication" } else { "" },
-        ));
-        Report { reference: references, subject, facts, warnings: self.warnings.clone(), rows }
-    }
-}
-
-fn publish(report: &Report, options: &Options) -> Result<(), Failure> {
-    eprint!("\n{}\n", markdown::targets(report));
-    let Some(path) = &options.report else {
-        print!("{}", markdown::page(report, None));
-        return Ok(());
-    };
-    let image = path.with_extension("svg");
-    let plot = plot::bars(report);
-    let name = plot.as_ref().and_then(|_| image.file_name()).map(|name| name.to_string_lossy());
-    fs::write(path, markdown::page(report, name.as_deref())).within(path.display())?;
-    println!("{}", path.display());
-    if let Some(plot) = plot {
-        fs::write(&image, plot).within(image.display())?;
-        println!("{}", image.display());
-    }
-    Ok(())
 }

@@ -61,6 +61,7 @@ pub struct Scratch {
     first_port: u16,
     cpu: Option<usize>,
     places: Cell<u16>,
+    topics: Cell<u32>,
 }
 
 impl Scratch {
@@ -71,12 +72,17 @@ impl Scratch {
         let root = parent.join(format!("{PREFIX}{}", std::process::id()));
         fs::create_dir_all(&root).within(root.display())?;
         let root = fs::canonicalize(&root).within(root.display())?;
-        Ok(Scratch { root, first_port, cpu, places: Cell::new(0) })
+        Ok(Scratch { root, first_port, cpu, places: Cell::new(0), topics: Cell::new(0) })
     }
 
     /// The directory.
     pub fn directory(&self) -> &Path {
         &self.root
+    }
+
+    /// A topic name that no cluster has had in this run.
+    pub fn topic(&self) -> String {
+        format!("bench-{}", self.topics.replace(self.topics.get() + 1))
     }
 
     /// A place that no server has had in this run.

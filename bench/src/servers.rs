@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use types::Uuid;
 
+use self::certificate::Certificate;
 use self::kafka::Kafka;
 use self::process::Process;
 pub use self::process::{find_program, last_lines, run_to_end};
@@ -107,6 +108,8 @@ pub struct Server {
     place: Place,
     started_in: Duration,
     is_unplugged: bool,
+    /// Set if its main listener uses TLS.
+    certificate: Option<Certificate>,
 }
 
 impl Server {
@@ -136,7 +139,14 @@ impl Server {
     /// Starts the program on a formatted directory, without waiting for it.
     fn spawn(program: &Program, place: Place) -> Result<Server, Failure> {
         let process = launch(program, &place)?;
-        Ok(Server { program: program.clone(), process, place, started_in: Duration::ZERO, is_unplugged: false })
+        Ok(Server {
+            program: program.clone(),
+            process,
+            place,
+            started_in: Duration::ZERO,
+            is_unplugged: false,
+            certificate: None,
+        })
     }
 
     fn end(&mut self, ending: Ending) -> Result<(), Failure> {
@@ -164,6 +174,14 @@ impl Server {
     /// The process.
     pub fn pid(&self) -> u32 {
         self.process.pid()
+    }
+
+    /// Opens a connection to its main listener.
+    pub fn connect(&self) -> Result<Connection, Failure> {
+        match &self.certificate {
+            Some(certificate) => Connection::open_encrypted(self.address(), certificate.client()),
+            None => Connection::open(self.address()),
+        }
     }
 
     /// Where clients connect.
@@ -195,7 +213,7 @@ impl Server {
         let what = format!("starting {}", self.program.name());
         loop {
             self.process.check_alive().within(&what)?;
-            let answer = Connection::open(self.address()).and_then(|mut connection| connection.greet());
+            let answer = self.connect().and_then(|mut connection| connection.greet());
             let elapsed = begun.elapsed();
             match answer {
                 Ok(()) => {

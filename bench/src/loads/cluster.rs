@@ -2,12 +2,15 @@
 //! produces with `acks=all`.
 
 pub mod application;
+mod backlog;
 mod catch_up;
 pub mod failover;
 mod latency;
 mod many_partitions;
 pub mod own_producer;
+mod perf_test;
 pub mod producers;
+mod rate_search;
 mod saturation;
 
 use std::time::Duration;
@@ -22,9 +25,9 @@ use crate::pages::{self, Ballast};
 use crate::raw::cluster::{self as requests, wait_until};
 use crate::raw::topics;
 use crate::scratch::Scratch;
+use crate::servers::Ending;
 use crate::servers::cluster::{Cluster, NODE_IDS};
-use crate::servers::{Ending, Server};
-use crate::{machine, verify};
+use crate::{machine, verify, warm_up};
 
 const REPLICAS: u64 = NODE_IDS.len() as u64;
 const TOPIC_SETTINGS: [(&str, &str); 1] = [("min.insync.replicas", "2")];
@@ -36,6 +39,8 @@ pub enum Load {
     Idle,
     /// Produces as fast as the cluster acknowledges.
     Produce(Shape),
+    /// The same, followed by Apache Kafka's own load generators.
+    PerfTest(Shape),
     /// Produces at a fixed rate and times the acknowledgements.
     Latency {
         /// The rate.
@@ -75,31 +80,95 @@ pub struct Leg<'a> {
     pub topic: String,
 }
 
+/// The rounds of one benchmark on one cluster.
+#[derive(Default)]
+pub struct Rounds {
+    /// How many are wanted.
+    pub count: u32,
+    /// The longest warm-up before them.
+    pub warm_up_limit: Duration,
+    /// Set if the warm-up reached that limit.
+    pub warning: Option<String>,
+    /// The rounds that are complete.
+    pub measurements: Vec<Measurement>,
+}
+
+impl Rounds {
+    fn warm_up(
+        &mut self,
+        pids: &[u32],
+        step: impl FnMut(Duration) -> Result<Measurement, Failure>,
+    ) -> Result<(), Failure> {
+        warm_up::run(pids, self.warm_up_limit, step).map(|warning| self.warning = warning).within("warm-up")
+    }
+
+    fn repeat(&mut self, mut round: impl FnMut() -> Result<Measurement, Failure>) -> Result<(), Failure> {
+        (0..self.count).try_for_each(|_| round().map(|it| self.measurements.push(it)))
+    }
+}
+
 impl Load {
     /// True if it needs a network namespace.
     pub fn drops_packets(self) -> bool {
         matches!(self, Load::Failover(Fault { ending: Ending::Unplugged, .. }))
     }
 
-    /// Runs the load once.
-    pub fn measure(self, leg: &mut Leg<'_>) -> Result<Measurement, Failure> {
+    /// True if it runs third-party clients.
+    pub fn needs_producers(self) -> bool {
+        matches!(
+            self,
+            Load::Failover(_) | Load::RollingRestart | Load::Saturation | Load::Application(_) | Load::PerfTest(_)
+        )
+    }
+
+    /// True if each round needs nodes that have just started.
+    pub fn needs_new_cluster(self) -> bool {
+        matches!(self, Load::Idle | Load::ManyPartitions { .. })
+    }
+
+    /// True if a warm-up comes first. A failover takes too long to depend on compiled code.
+    pub fn warms_up(self) -> bool {
+        matches!(self, Load::Produce(_) | Load::PerfTest(_) | Load::Latency { .. } | Load::Application(_))
+    }
+
+    /// Runs the warm-up and the rounds, up to the first failure.
+    pub fn measure(self, leg: &mut Leg<'_>, rounds: &mut Rounds) -> Result<(), Failure> {
         match self {
-            Load::Idle => idle(leg.cluster),
-            Load::Produce(shape) => leg.with_topic(&NODE_IDS, |leg| throughput(leg, &shape)),
-            Load::Latency { records_per_second } => {
-                leg.with_topic(&NODE_IDS, |leg| latency::run(leg, records_per_second))
+            Load::Idle => rounds.repeat(|| idle(leg.cluster)),
+            Load::Produce(shape) => {
+                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration))?;
+                rounds.repeat(|| throughput_in_parts(leg, &shape))
             }
-            Load::Application(load) => application::run(leg, load),
-            Load::Failover(fault) => failover::run(leg, fault),
-            Load::RollingRestart => failover::rolling_restart(leg),
-            Load::Saturation => saturation::run(leg),
-            Load::CatchUp { bytes } => catch_up::run(leg, bytes),
-            Load::ManyPartitions { partitions } => many_partitions::run(leg, partitions),
+            Load::PerfTest(shape) => {
+                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration))?;
+                rounds.repeat(|| {
+                    let own = leg.with_topic(&NODE_IDS, |leg| throughput(leg, &shape, leg.duration))?;
+                    leg.with_topic(&NODE_IDS, |leg| perf_test::run(leg, &shape, own))
+                })
+            }
+            Load::Latency { records_per_second: rate } => {
+                leg.warm_up(rounds, |leg, duration| latency::run(leg, rate, duration))?;
+                rounds.repeat(|| leg.with_topic(&NODE_IDS, |leg| latency::run(leg, rate, leg.duration)))
+            }
+            Load::Application(load) => application::run(leg, load, rounds),
+            Load::Failover(fault) => rounds.repeat(|| failover::run(leg, fault)),
+            Load::RollingRestart => rounds.repeat(|| failover::rolling_restart(leg)),
+            Load::Saturation => rounds.repeat(|| saturation::run(leg)),
+            Load::CatchUp { bytes } => rounds.repeat(|| catch_up::run(leg, bytes)),
+            Load::ManyPartitions { partitions } => rounds.repeat(|| many_partitions::run(leg, partitions)),
         }
     }
 }
 
 impl Leg<'_> {
+    fn warm_up(
+        &mut self,
+        rounds: &mut Rounds,
+        load: impl Fn(&Self, Duration) -> Result<Measurement, Failure>,
+    ) -> Result<(), Failure> {
+        rounds.warm_up(&self.cluster.pids(), |duration| self.with_topic(&NODE_IDS, |leg| load(leg, duration)))
+    }
+
     /// Creates the topic with `replicas[0]` as its leader, runs the load, and deletes the topic.
     fn with_topic(
         &mut self,
@@ -114,6 +183,7 @@ impl Leg<'_> {
         // Apache Kafka removes no file for 30 s after a start. A small topic is not worth that wait.
         let is_large = result.as_ref().is_ok_and(|measurement| measurement.written_bytes > 0);
         let deleted = self.delete_topic(is_large).within(format!("deleting {}", self.topic));
+        self.topic = self.scratch.topic();
         result.and_then(|measurement| deleted.map(|()| measurement))
     }
 
@@ -144,25 +214,38 @@ impl Leg<'_> {
     }
 
     fn meter(&self) -> Result<Meter, Failure> {
-        Meter::start_all(self.cluster.nodes().iter().map(Server::pid).collect(), None)
+        Meter::start_all(self.cluster.pids(), None)
     }
 }
 
 /// Reports the node with the most memory, and the mean CPU time of a node.
 fn idle(cluster: &Cluster) -> Result<Measurement, Failure> {
-    let pids: Vec<_> = cluster.nodes().iter().map(Server::pid).collect();
+    let pids = cluster.pids();
     let idle_cpu_seconds = meter::idle_cpu_seconds_of_all(&pids)? / pids.len() as f64;
     let resident_bytes = pids.iter().try_fold(0, |most, &pid| machine::resident_bytes(pid).map(|it| it.max(most)))?;
     Ok(Measurement { idle_cpu_seconds, resident_bytes, ..Measurement::default() })
 }
 
-fn throughput(leg: &Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
+/// A topic takes at most 1 GB, so that the disk does not set the rate. Further topics fill the rest of the round.
+fn throughput_in_parts(leg: &mut Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
+    let (mut sum, mut stolen_seconds) = (Measurement::default(), 0.0);
+    while let Ok(left) = Duration::try_from_secs_f64(leg.duration.as_secs_f64() - sum.seconds) {
+        let part = leg.with_topic(&NODE_IDS, |leg| throughput(leg, shape, left))?;
+        sum.seconds += part.seconds;
+        sum.bytes += part.bytes;
+        sum.broker_cpu_seconds += part.broker_cpu_seconds;
+        stolen_seconds += part.stolen_share * part.seconds;
+    }
+    Ok(Measurement { stolen_share: stolen_seconds / sum.seconds, ..sum })
+}
+
+fn throughput(leg: &Leg<'_>, shape: &Shape, duration: Duration) -> Result<Measurement, Failure> {
     let mut connection = leg.cluster.connect(NODE_IDS[0])?;
     let mut load = produce::Load::replicated(&leg.topic, shape, REPLICAS)?;
     let primed = load.prime(&mut connection)?;
     load.use_ballast(Ballast::take_on(leg.scratch.directory(), pages::MOST).within("holding pages")?);
     let meter = leg.meter()?;
-    let sent = load.run(&mut connection, Limit { duration: leg.duration, bytes: pages::MOST / REPLICAS })?;
+    let sent = load.run(&mut connection, Limit { duration, bytes: pages::MOST / REPLICAS })?;
     let usage = meter.stop()?;
     let records = primed.records_per_partition + sent.records_per_partition;
     verify::partition(&mut connection, &leg.topic, 0, records).within("verification")?;

@@ -90,13 +90,15 @@ impl Connection {
         self.answer::<R>(version)
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<(), Failure> {
+    /// Sends a request without waiting.
+    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<(), Failure> {
         self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
         let frame = request_frame(self.next_correlation_id, Some(CLIENT_ID), version, request)?.into_bytes()?;
         self.send(&frame)
     }
 
-    fn answer<R: Request>(&mut self, version: i16) -> Result<R::Response, Failure> {
+    /// Waits for the response to [`Connection::ask`].
+    pub fn answer<R: Request>(&mut self, version: i16) -> Result<R::Response, Failure> {
         let frame = Bytes::copy_from_slice(self.wait()?);
         let (correlation_id, response) = decode_response(frame, R::API, version).within(R::API)?;
         if correlation_id != self.next_correlation_id {

@@ -22,7 +22,7 @@ pub fn page(report: &Report, plot: Option<&str>) -> String {
     if let Some(reference) = &report.reference {
         section(&mut page, &format!("Where {reference} is ahead"), &losses(report));
     }
-    for (heading, on_three_nodes) in [(ONE_NODE, false), (THREE_NODES, true)] {
+    for (heading, on_three_nodes) in [(THREE_NODES, true), (ONE_NODE, false)] {
         let rows: Vec<_> = report.rows.iter().filter(|it| it.row.cluster_load().is_some() == on_three_nodes).collect();
         if !rows.is_empty() {
             page.push_str(heading);
@@ -38,10 +38,17 @@ pub fn page(report: &Report, plot: Option<&str>) -> String {
     page
 }
 
+/// The section for a second reference.
+pub fn against_baseline(report: &Report) -> String {
+    let mut text = format!("\n## Against the baseline\n\n{}", table(report, &report.rows.iter().collect::<Vec<_>>()));
+    section(&mut text, "Failed runs against the baseline", &failures(report));
+    text
+}
+
 const HOW_TO_READ: &str = "
 Each figure is the median of the rounds, with the lowest and highest in brackets. A ratio above 1 means that the second broker is
 better. It is the smaller of the ratio of the medians and the median of each round's ratio. Absolute figures depend on the
-machine. All records are read back and verified. [The method](../bench/README.md) has the details.
+machine. All records are read back and verified. [The method](benchmarks.md#method) has the details.
 ";
 
 const ONE_NODE: &str = "
@@ -192,6 +199,7 @@ fn verdict(verdict: Verdict) -> &'static str {
 /// Three digits that matter, thousands separated.
 pub fn number(value: f64) -> String {
     match value.abs() {
+        size if size.is_nan() => "–".to_owned(),
         size if size >= 99.95 => grouped(value.round()),
         size if size >= 9.995 => format!("{value:.1}"),
         size if size >= 0.9995 => format!("{value:.2}"),

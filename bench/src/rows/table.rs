@@ -1,5 +1,6 @@
 //! The table of everything that is measured.
 
+pub mod applications;
 pub mod cluster;
 
 use super::Must::{AtLeast, AtMost, Nothing, Times};
@@ -72,7 +73,7 @@ pub const ROWS: &[Row] = &[
         what: "Produce, one 100 B record for each of 100 partitions a request, 5 in flight, one connection, acks=1",
         figures: &[
             higher("throughput", "records/s", Times(4.0), records_per_second),
-            OF_BARE_SERVER,
+            Figure { must: AtLeast(0.6), ..OF_BARE_SERVER },
             lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
         ],
         most_rounds: ANY,

@@ -15,6 +15,7 @@ const PROTOCOL: &str = "TLSv1.3";
 const CIPHER: &str = "TLS_AES_256_GCM_SHA384";
 
 /// A certificate that has signed itself, and its key.
+#[derive(Clone)]
 pub struct Certificate {
     store: PathBuf,
     client: Arc<ClientConfig>,
@@ -23,7 +24,7 @@ pub struct Certificate {
 impl Certificate {
     /// A new one, in a PEM store in this directory.
     pub fn create(directory: &Path) -> Result<Certificate, Failure> {
-        let signed = rcgen::generate_simple_self_signed(vec![HOST.to_owned()])?;
+        let signed = rcgen::generate_simple_self_signed(vec![HOST.to_owned(), "127.0.0.1".to_owned()])?;
         let store = directory.join("server.pem");
         fs::write(&store, signed.signing_key.serialize_pem() + &signed.cert.pem()).within(store.display())?;
         let client = client_config(ClientTls {
@@ -32,12 +33,19 @@ impl Certificate {
             checks_name: true,
             choice: Choice::read(&[PROTOCOL.to_owned()], &[CIPHER.to_owned()])?,
         })?;
-        Ok(Certificate { store, client })
+        let certificate = Certificate { store, client };
+        fs::write(certificate.trust_store(), signed.cert.pem()).within(directory.display())?;
+        Ok(certificate)
     }
 
     /// The settings by which a server shows it.
     pub fn settings(&self) -> String {
         format!("ssl.keystore.type=PEM\nssl.keystore.location={}\n", self.store.display())
+    }
+
+    /// A PEM file with the certificate alone.
+    pub fn trust_store(&self) -> PathBuf {
+        self.store.with_extension("crt")
     }
 
     /// Clients that believe it.

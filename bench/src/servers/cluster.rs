@@ -6,29 +6,80 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use super::certificate::Certificate;
 use super::{Ending, Program, Server};
 use crate::failure::Failure;
+use crate::network::SlowLink;
 use crate::raw::cluster::{self as requests, wait_until};
 use crate::raw::connection::Connection;
 use crate::scratch::{Place, Scratch};
+use crate::slow_disk::SlowDisk;
 
 /// The node ids. Every node is a broker and a voter.
 pub const NODE_IDS: [i32; 3] = [1, 2, 3];
 
+/// How a cluster differs from the defaults on loopback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setup {
+    /// Not at all.
+    Plain,
+    /// The round trip between nodes takes 2 ms more.
+    RoundTrip,
+    /// Clients, replication and the quorum use TLS.
+    Tls,
+    /// The nodes share a [`SlowDisk`].
+    SlowDisk,
+    /// Retention is checked every second instead of every five minutes.
+    FrequentRetention,
+}
+
+impl Setup {
+    /// The part that is fixed when the nodes start.
+    pub fn of_nodes(self) -> Setup {
+        if self == Setup::RoundTrip { Setup::Plain } else { self }
+    }
+
+    fn settings(self, certificate: &Certificate) -> String {
+        match self {
+            Setup::Tls => format!(
+                "listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL\ninter.broker.listener.name=SSL\n\
+                 ssl.truststore.type=PEM\nssl.truststore.location={}\n{}",
+                certificate.trust_store().display(),
+                certificate.settings()
+            ),
+            Setup::FrequentRetention => "log.retention.check.interval.ms=1000\n".to_owned(),
+            Setup::Plain | Setup::RoundTrip | Setup::SlowDisk => String::new(),
+        }
+    }
+}
+
 /// A running cluster. Dropping it kills the nodes and removes their files.
 pub struct Cluster {
     nodes: Vec<Server>,
+    // After the nodes, so that they end before it is unmounted.
+    _disk: Option<SlowDisk>,
 }
 
 impl Cluster {
     /// Formats and starts the nodes, then waits until each of them lists all brokers.
-    pub fn start(program: &Program, scratch: &Scratch) -> Result<Cluster, Failure> {
-        let places = NODE_IDS.iter().map(|_| scratch.place("node")).collect::<Result<Vec<_>, _>>()?;
+    pub fn start(
+        program: &Program,
+        scratch: &Scratch,
+        setup: Setup,
+        certificate: &Certificate,
+    ) -> Result<Cluster, Failure> {
+        let disk = (setup == Setup::SlowDisk).then(|| SlowDisk::mount(scratch.directory(), "slow")).transpose()?;
+        let name = if disk.is_some() { "slow/node" } else { "node" };
+        let places = NODE_IDS.iter().map(|_| scratch.place(name)).collect::<Result<Vec<_>, _>>()?;
+        let listener = if setup == Setup::Tls { "SSL" } else { "PLAINTEXT" };
         for (id, place) in NODE_IDS.into_iter().zip(&places) {
-            super::format(program, place, &settings(id, place, &places))?;
+            super::format(program, place, &(settings(id, listener, place, &places) + &setup.settings(certificate)))?;
         }
         let nodes = places.into_iter().map(|place| Server::spawn(program, place)).collect::<Result<_, _>>()?;
-        let mut cluster = Cluster { nodes };
+        let mut cluster = Cluster { nodes, _disk: disk };
+        for node in &mut cluster.nodes {
+            node.certificate = (setup == Setup::Tls).then(|| certificate.clone());
+        }
         cluster.await_brokers()?;
         Ok(cluster)
     }
@@ -43,6 +94,21 @@ impl Cluster {
         &self.nodes
     }
 
+    /// The process ids of all nodes.
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(Server::pid).collect()
+    }
+
+    /// The nodes' certificate, if they use TLS.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.nodes[0].certificate.as_ref()
+    }
+
+    /// Lengthens the round trip between the nodes until the result is dropped.
+    pub fn delay_packets(&self, scratch: &Scratch) -> Result<SlowLink, Failure> {
+        SlowLink::between(&self.nodes.iter().map(|node| &node.place).collect::<Vec<_>>(), scratch.directory())
+    }
+
     /// The value of `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> String {
         let addresses = self.nodes.iter().map(Server::address);
@@ -51,7 +117,7 @@ impl Cluster {
 
     /// Opens a connection to a node.
     pub fn connect(&self, id: i32) -> Result<Connection, Failure> {
-        Connection::open(self.node(id).address())
+        self.node(id).connect()
     }
 
     /// Ends a node, and waits for its exit if the process ends.
@@ -68,7 +134,7 @@ impl Cluster {
     fn await_brokers(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.await_first_answer(Instant::now())?;
-            let mut connection = Connection::open(node.address())?;
+            let mut connection = node.connect()?;
             wait_until("all brokers are unfenced", || Ok(requests::broker_count(&mut connection)? == NODE_IDS.len()))?;
         }
         Ok(())
@@ -79,14 +145,14 @@ fn index_of(id: i32) -> usize {
     (id - NODE_IDS[0]) as usize
 }
 
-fn settings(id: i32, place: &Place, places: &[Place]) -> String {
+fn settings(id: i32, listener: &str, place: &Place, places: &[Place]) -> String {
     let voter = |(id, place): (&i32, &Place)| format!("{id}@127.0.0.1:{}", place.controller_port);
     let voters = NODE_IDS.iter().zip(places).map(voter).collect::<Vec<_>>().join(",");
     let Place { port, controller_port, .. } = place;
     format!(
         "process.roles=broker,controller\n\
          node.id={id}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n\
+         listeners={listener}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n\
          controller.listener.names=CONTROLLER\n\
          controller.quorum.voters={voters}\n\
          log.dirs={}\n\

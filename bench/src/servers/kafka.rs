@@ -97,10 +97,10 @@ impl Kafka {
         command
     }
 
-    /// The same for a client under load, which needs the optimizing compiler.
+    /// The same for a client under load, which needs the optimizing compiler. The serial collector takes the least CPU.
     pub fn application_command(&self) -> Command {
         let mut command = self.client_command();
-        command.args(["-Xmx1g", "-XX:TieredStopAtLevel=4"]);
+        command.args(["-Xmx1g", "-Xmn128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=4", "-Duser.language=en"]);
         command
     }
 

@@ -14,6 +14,7 @@ pub const SETTINGS: &str = "vltava.durability=kafka\nvltava.metrics.listener=\n"
 #[derive(Clone, Debug)]
 pub struct Vltava {
     binary: PathBuf,
+    profile: Option<PathBuf>,
 }
 
 impl Vltava {
@@ -21,7 +22,7 @@ impl Vltava {
     pub fn find(binary: &Path) -> Result<Vltava, Failure> {
         let what = format!("no Vltava at {} (without --vltava, bench builds one)", binary.display());
         let binary = fs::canonicalize(binary).within(what)?;
-        Ok(Vltava { binary })
+        Ok(Vltava { binary, profile: None })
     }
 
     /// Builds the `dist` profile of this workspace into its `target` directory.
@@ -34,6 +35,11 @@ impl Vltava {
             return Err(Failure::new(format!("building Vltava ended with {status}")));
         }
         Vltava::find(&workspace.join("target/dist/vltava"))
+    }
+
+    /// The same binary under Callgrind, which writes its dumps beside `profile`.
+    pub fn under_callgrind(&self, profile: &Path) -> Vltava {
+        Vltava { binary: self.binary.clone(), profile: Some(profile.to_owned()) }
     }
 
     /// What the binary says of itself.
@@ -52,6 +58,11 @@ impl Vltava {
     /// `vltava serve`.
     pub fn serve_command(&self, properties: &Path) -> Command {
         let mut command = Command::new(&self.binary);
+        if let Some(profile) = &self.profile {
+            command = Command::new("valgrind");
+            command.args(["--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes"]);
+            command.arg(format!("--callgrind-out-file={}", profile.display())).arg(&self.binary);
+        }
         command.arg("serve").arg(properties);
         command
     }

@@ -1,115 +1,142 @@
-//! An application's load: an idempotent producer of keyed 1 KB JSON with `acks=all`, and two consumer groups.
+//! An application's load: idempotent producers of keyed 1 KB JSON with `acks=all`, and two consumer groups.
 //!
-//! The programs are in `bench/producers`. For each input line `RATE COUNT`, a program sends that many records on a fixed
-//! schedule. It prints `done` when both groups have read them. It then checks that each group read each record once, and
-//! prints the p50 and p99 in microseconds from a record's scheduled time to its consumption.
+//! The programs are in `bench/producers`. For each input line `RATE COUNT LIMIT`, a program sends that many records on a
+//! fixed schedule. It pauses while half a second's records are unread, so an overload leaves no long queue. It stops
+//! 200 ms after the schedule's end, or once the p99 must exceed a `LIMIT` other than 0. It prints `done` when both groups
+//! have read each record once. It then prints the records sent, and the p50 and p99 from a record's scheduled time to
+//! its consumption. Times are in microseconds.
+
+use std::time::{Duration, Instant};
 
 use super::many_partitions::replicas;
-use super::producers::{Client, Producer};
-use super::{Leg, TOPIC_SETTINGS};
+use super::producers::Client;
+use super::rate_search::{self, MAX_P99_US};
+use super::{Leg, Rounds, TOPIC_SETTINGS, backlog};
 use crate::failure::Failure;
 use crate::leg::{Latency, Measurement};
+use crate::machine;
 use crate::raw::topics;
 use crate::servers::cluster::NODE_IDS;
+use crate::tool::Tool;
 
-/// A rate is sustained if its p99 stays below this.
-const MAX_P99_US: f64 = 100_000.0;
-/// The search gives up below this rate.
-const MIN_RATE: u32 = 50;
-const MAX_WARM_UP_RUNS: usize = 12;
+const PROBE: Duration = Duration::from_millis(1500);
+const RETENTION_SETTINGS: [(&str, &str); 3] =
+    [TOPIC_SETTINGS[0], ("segment.bytes", "4194304"), ("retention.bytes", "16777216")];
+const RETENTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The shape of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct Application {
     /// The client library.
     pub client: Client,
+    /// The producer instances, which take turns.
+    pub producers: u32,
     /// The topic's partitions.
     pub partitions: i32,
-    /// The producer's `compression.type` and `linger.ms`.
+    /// The producers' `compression.type` and `linger.ms`.
     pub batching: (&'static str, u32),
-    /// Records per second.
+    /// Records per second of all producers.
     pub rate: u32,
-    /// Searches for the highest sustained rate, starting at `rate`.
-    pub searches: bool,
+    /// What a round does.
+    pub scenario: Scenario,
 }
 
-/// Warms the cluster and the client up on the load, and then measures it.
-pub fn run(leg: &Leg<'_>, load: Application) -> Result<Measurement, Failure> {
-    let placement: Vec<_> =
-        (0..load.partitions).zip(NODE_IDS.iter().cycle()).map(|(number, id)| replicas(*id, number)).collect();
-    topics::create_placed(&mut leg.cluster.connect(NODE_IDS[0])?, &leg.topic, &placement, &TOPIC_SETTINGS)?;
-    leg.await_full_isr()?;
-    let arguments = [
-        leg.cluster.bootstrap_servers(),
-        leg.topic.clone(),
-        "enable.idempotence=true".to_owned(),
-        format!("compression.type={}", load.batching.0),
-        format!("linger.ms={}", load.batching.1),
-    ];
-    let mut program = leg.programs()?.start_application(load.client, &arguments, leg.scratch.directory())?;
-    let mut at_rate = |rate| timed_run(leg, &mut program, rate);
-    let result = warm_up(&mut || at_rate(load.rate))
-        .and_then(|()| if load.searches { search(load.rate, &mut at_rate) } else { at_rate(load.rate) });
-    drop(program);
-    leg.delete_topic(true).and(result)
+/// What a round does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// One run at the rate.
+    FixedRate,
+    /// Finds the highest sustained rate, starting at the rate.
+    Sustained,
+    /// One run while retention deletes segments.
+    PastRetention,
+    /// One run alone, and one beside a consumer of a topic that is not in the page cache.
+    ColdBacklog,
 }
 
-fn timed_run(leg: &Leg<'_>, program: &mut Producer, rate: u32) -> Result<Measurement, Failure> {
-    let (seconds, meter) = (leg.duration.as_secs_f64(), leg.meter()?);
-    let records = (f64::from(rate) * seconds) as u64;
-    program.write_line(&format!("{rate} {records}"))?;
-    program.next_line()?;
-    let (usage, line) = (meter.stop()?, program.next_line()?);
-    let quantiles = line.split_once(' ').and_then(|(p50, p99)| p50.parse().ok().zip(p99.parse().ok()));
-    let (p50_us, p99_us) = quantiles.ok_or_else(|| Failure::new(format!("the application printed '{line}'")))?;
-    Ok(Measurement {
-        seconds,
-        records,
-        latency: Latency { p50_us, p99_us, ..Latency::default() },
-        ..Measurement::of(usage)
-    })
-}
-
-/// Repeats a run until two in a row lower neither the CPU time nor the median latency by a tenth.
-fn warm_up(run: &mut dyn FnMut() -> Result<Measurement, Failure>) -> Result<(), Failure> {
-    let (mut best, mut steady) = ((f64::MAX, f64::MAX), 0);
-    for _ in 0..MAX_WARM_UP_RUNS {
-        let (cpu, p50) = run().map(|it| (it.broker_cpu_seconds, it.latency.p50_us))?;
-        steady = if cpu < 0.9 * best.0 || p50 < 0.9 * best.1 { 0 } else { steady + 1 };
-        best = (best.0.min(cpu), best.1.min(p50));
-        if steady == 2 {
-            break;
+/// Warms the cluster and the client up on the load, and then measures all rounds on the same topic.
+pub fn run(leg: &Leg<'_>, load: Application, rounds: &mut Rounds) -> Result<(), Failure> {
+    let mut running = Running::start(leg, load)?;
+    // The clients connect and the groups form.
+    running.run(load.rate, PROBE, 0.0)?;
+    let pids = [leg.cluster.pids(), vec![running.program.pid()]].concat();
+    rounds.warm_up(&pids, |duration| running.run(load.rate, duration, 0.0))?;
+    match load.scenario {
+        Scenario::FixedRate => rounds.repeat(|| running.run(load.rate, leg.duration, 0.0))?,
+        Scenario::Sustained => {
+            let probe = PROBE.min(leg.duration);
+            let mut rate = rate_search::estimate(load.rate, |rate| running.run(rate, probe, MAX_P99_US))?;
+            rounds.repeat(|| rate_search::confirm(&mut rate, |rate| running.run(rate, leg.duration, MAX_P99_US)))?;
         }
+        Scenario::PastRetention => {
+            running.fill_past_retention(load.rate)?;
+            rounds.repeat(|| running.run(load.rate, leg.duration, 0.0))?;
+        }
+        Scenario::ColdBacklog => backlog::run(leg, rounds, |duration| running.run(load.rate, duration, 0.0))?,
     }
-    Ok(())
+    drop(running);
+    leg.delete_topic(true)
 }
 
-/// The run at the highest sustained rate, to within an eighth. A rate gets two attempts.
-fn search(mut rate: u32, run: &mut dyn FnMut(u32) -> Result<Measurement, Failure>) -> Result<Measurement, Failure> {
-    let (mut best, mut sustained, mut failed) = (None, 0, u32::MAX);
-    while rate >= MIN_RATE && failed - sustained > sustained / 8 {
-        let mut attempts = (0..2).map(|_| run(rate));
-        match attempts.find(|it| !matches!(it, Ok(it) if it.latency.p99_us >= MAX_P99_US)).transpose()? {
-            Some(measurement) => (best, sustained) = (Some(measurement), rate),
-            None => failed = rate,
+struct Running<'a> {
+    leg: &'a Leg<'a>,
+    program: Tool,
+}
+
+impl<'a> Running<'a> {
+    fn start(leg: &'a Leg<'a>, load: Application) -> Result<Running<'a>, Failure> {
+        let placement: Vec<_> =
+            (0..load.partitions).zip(NODE_IDS.iter().cycle()).map(|(number, id)| replicas(*id, number)).collect();
+        let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
+        topics::create_placed(&mut leg.cluster.connect(NODE_IDS[0])?, &leg.topic, &placement, settings)?;
+        leg.await_full_isr()?;
+        let directory = leg.scratch.directory();
+        let mut command = leg.programs()?.application_command(load.client, directory)?;
+        command.args([
+            leg.topic.clone(),
+            load.producers.to_string(),
+            format!("bootstrap.servers={}", leg.cluster.bootstrap_servers()),
+            "enable.idempotence=true".to_owned(),
+            format!("compression.type={}", load.batching.0),
+            format!("linger.ms={}", load.batching.1),
+        ]);
+        if let Some(certificate) = leg.cluster.certificate() {
+            command.args(load.client.tls_settings(&certificate.trust_store()));
         }
-        rate = sustained.midpoint(failed).min(rate.saturating_mul(2));
+        Ok(Running { leg, program: Tool::spawn(load.client.name(), &mut command, directory)? })
     }
-    best.ok_or_else(|| Failure::new(format!("the p99 exceeds 100 ms even at {failed} records a second")))
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    fn run(&mut self, rate: u32, duration: Duration, limit_us: f64) -> Result<Measurement, Failure> {
+        let (seconds, pid) = (duration.as_secs_f64(), self.program.pid());
+        let scheduled = (f64::from(rate) * seconds).ceil();
+        let (meter, client_before) = (self.leg.meter()?, machine::process_cpu_seconds(pid)?);
+        self.program.write_line(&format!("{rate} {scheduled} {limit_us}"))?;
+        self.program.next_line_after(duration)?;
+        let (usage, client_seconds) = (meter.stop()?, machine::process_cpu_seconds(pid)? - client_before);
+        let line = self.program.next_line()?;
+        let [sent, p50_us, p99_us] = line.split(' ').map_while(|it| it.parse().ok()).collect::<Vec<f64>>()[..] else {
+            return Err(self.program.failure(&format!("printed '{line}' instead of three numbers")));
+        };
+        let is_overloaded = sent < scheduled;
+        Ok(Measurement {
+            seconds: if is_overloaded { usage.seconds } else { seconds },
+            records: sent as u64,
+            is_overloaded,
+            client_share: client_seconds / (usage.seconds * machine::cpus() as f64),
+            latency: Latency { p50_us, p99_us, ..Latency::default() },
+            ..Measurement::of(usage)
+        })
+    }
 
-    #[test]
-    fn search_ends_just_below_the_limit() {
-        for limit in [10, 300, 2_000, 77_000] {
-            let found = search(2_000, &mut |rate| {
-                let latency = Latency { p99_us: if rate > limit { MAX_P99_US } else { 1.0 }, ..Latency::default() };
-                Ok(Measurement { records: rate.into(), latency, ..Measurement::default() })
-            });
-            assert_eq!(found.is_ok_and(|it| (limit * 7 / 8..=limit).contains(&(it.records as u32))), limit > MIN_RATE);
+    /// Runs the load until every replica of the first partition has deleted its first segment.
+    fn fill_past_retention(&mut self, rate: u32) -> Result<(), Failure> {
+        let (begin, first_segment) = (Instant::now(), format!("{}-0/{:020}.log", self.leg.topic, 0));
+        while self.leg.cluster.nodes().iter().any(|node| node.data().join(&first_segment).exists()) {
+            if begin.elapsed() > RETENTION_TIMEOUT {
+                return Err(Failure::new("retention has deleted no segment"));
+            }
+            self.run(rate, PROBE, 0.0)?;
         }
+        Ok(())
     }
 }

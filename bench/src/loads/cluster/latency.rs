@@ -20,13 +20,11 @@ const VALUE_BYTES: usize = 1024;
 const MAX_BATCH_RECORDS: usize = 15;
 /// These records are sent before the measurement, so that every replica has its files.
 const PRIMING_RECORDS: u64 = 100;
-/// The load runs this many times longer than a throughput load.
-const DURATION_FACTOR: u32 = 2;
 /// The sender spins for this long before a record is due, because a timer fires late.
 const SPIN: Duration = Duration::from_micros(80);
 
 /// Runs the load on the leg's topic, which the first node leads.
-pub fn run(leg: &Leg<'_>, records_per_second: u32) -> Result<Measurement, Failure> {
+pub fn run(leg: &Leg<'_>, records_per_second: u32, duration: Duration) -> Result<Measurement, Failure> {
     let mut connection = leg.cluster.connect(NODE_IDS[0])?;
     let request =
         |records| ProduceFrames::to(&leg.topic, 0..1, &batch_of(records, VALUE_BYTES, now_ms())?, Acks::All, 1);
@@ -39,7 +37,7 @@ pub fn run(leg: &Leg<'_>, records_per_second: u32) -> Result<Measurement, Failur
 
     machine::sharpen_timer();
     let period = Duration::from_secs(1) / records_per_second;
-    let total = (leg.duration * DURATION_FACTOR).div_duration_f64(period) as usize;
+    let total = duration.div_duration_f64(period) as usize;
     let mut waits = Vec::with_capacity(total);
     let meter = leg.meter()?;
     let begin = Instant::now();

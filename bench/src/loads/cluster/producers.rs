@@ -4,22 +4,21 @@
 //! `ready` after one second's records are acknowledged. A line on its standard input starts the measurement. At the end
 //! of its input it flushes and prints the records sent, the records acknowledged, and the longest wait in microseconds.
 
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
-use std::thread;
+use std::process::Command;
 use std::time::Duration;
 
 use crate::failure::{Failure, Within};
+use crate::machine;
 use crate::servers::kafka::Kafka;
-use crate::servers::{last_lines, run_to_end};
+use crate::servers::run_to_end;
+use crate::tool::{self, Tool, source};
 
-const BENCH: &str = env!("CARGO_MANIFEST_DIR");
 const RECORDS_PER_SECOND: u32 = 200;
-/// Longer than the Java producer's `delivery.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(150);
+/// Prints the path of the librdkafka that confluent-kafka loads.
+const FIND_LIBRDKAFKA: &str =
+    "import confluent_kafka; print(next(it[it.index('/'):] for it in open('/proc/self/maps') if '/librdkafka' in it))";
 
 /// A client library.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +53,15 @@ impl Client {
         }
     }
 
+    /// The settings for TLS with this PEM trust store.
+    pub fn tls_settings(self, store: &Path) -> Vec<String> {
+        let (protocol, store) = ("security.protocol=SSL".to_owned(), store.display());
+        match self {
+            Client::Librdkafka | Client::TunedLibrdkafka => vec![protocol, format!("ssl.ca.location={store}")],
+            _ => vec![protocol, "ssl.truststore.type=PEM".to_owned(), format!("ssl.truststore.location={store}")],
+        }
+    }
+
     /// Its name, which is also the prefix of its record values.
     pub fn name(self) -> &'static str {
         match self {
@@ -83,51 +91,37 @@ impl Producers {
     /// Starts a producer. Its standard error goes to a file in `directory`.
     pub fn start(&self, client: Client, servers: &str, topic: &str, directory: &Path) -> Result<Producer, Failure> {
         let (mut command, program) = match client {
-            Client::Librdkafka | Client::TunedLibrdkafka => (Command::new(&self.python), source("producer.py")),
-            Client::Java | Client::TunedJava => (self.kafka.client_command(), source("Producer.java")),
+            Client::Librdkafka | Client::TunedLibrdkafka => {
+                (Command::new(&self.python), source("producers/producer.py"))
+            }
+            Client::Java | Client::TunedJava => (self.kafka.client_command(), source("producers/Producer.java")),
             Client::Vltava => (Command::new(std::env::current_exe()?), PathBuf::from("producer")),
         };
         command.arg(program);
         command.args([servers, topic, client.name(), &RECORDS_PER_SECOND.to_string()]).args(client.settings());
-        Self::spawn(client, command, directory)
+        Tool::spawn(client.name(), &mut command, directory).map(Producer)
     }
 
-    /// Starts the program of `application.rs`: Java's, or else librdkafka's.
-    pub fn start_application(
-        &self,
-        client: Client,
-        arguments: &[String],
-        directory: &Path,
-    ) -> Result<Producer, Failure> {
-        let (mut command, program) = match client {
-            Client::Java => (self.kafka.application_command(), "Application.java"),
-            _ => (Command::new(&self.python), "application.py"),
-        };
-        command.arg(source(program)).args(arguments);
-        Self::spawn(client, command, directory)
-    }
-
-    fn spawn(client: Client, mut command: Command, directory: &Path) -> Result<Producer, Failure> {
-        let errors = directory.join(format!("{}.log", client.name()));
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&errors).within(errors.display())?);
-        let mut child = command.spawn().within(command.get_program().display())?;
-        let (sender, lines) = mpsc::channel();
-        if let Some(output) = child.stdout.take() {
-            thread::spawn(move || {
-                BufReader::new(output).lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
-            });
+    /// The program of `application.rs`: Java's, or else librdkafka's, which is compiled into `directory`.
+    pub fn application_command(&self, client: Client, directory: &Path) -> Result<Command, Failure> {
+        if let Client::Java = client {
+            let mut command = self.java_command();
+            command.arg(source("producers/Application.java"));
+            return Ok(command);
         }
-        Ok(Producer { client, child, lines, errors })
+        let library = machine::first_line_of(Command::new(&self.python).args(["-c", FIND_LIBRDKAFKA]));
+        tool::compile("producers/application.c", library.as_deref().map(Path::new), directory)
     }
-}
 
-fn source(name: &str) -> PathBuf {
-    Path::new(BENCH).join("producers").join(name)
+    /// A JVM for a client under load.
+    pub fn java_command(&self) -> Command {
+        self.kafka.application_command()
+    }
 }
 
 fn install_python() -> Result<PathBuf, Failure> {
-    let directory = Path::new(BENCH).join(".cache/python");
-    let (lock, installed) = (Path::new(BENCH).join("../interop/python/requirements.lock"), directory.join("installed"));
+    let directory = source(".cache/python");
+    let (lock, installed) = (source("../interop/python/requirements.lock"), directory.join("installed"));
     let wanted = fs::read(&lock).within(lock.display())?;
     if fs::read(&installed).ok().as_ref() != Some(&wanted) {
         eprintln!("installing confluent-kafka into {}", directory.display());
@@ -143,12 +137,7 @@ fn install_python() -> Result<PathBuf, Failure> {
 }
 
 /// A running producer. Dropping it kills it.
-pub struct Producer {
-    client: Client,
-    child: Child,
-    lines: Receiver<String>,
-    errors: PathBuf,
-}
+pub struct Producer(Tool);
 
 /// What a producer reports at its end.
 #[derive(Debug, PartialEq, Eq)]
@@ -162,42 +151,21 @@ pub struct Summary {
 impl Producer {
     /// Waits until it has connected and has written for a second.
     pub fn await_ready(&mut self) -> Result<(), Failure> {
-        match self.next_line()? {
+        match self.0.next_line()? {
             line if line == "ready" => Ok(()),
-            line => Err(self.failure(&format!("printed '{line}' instead of 'ready'"))),
+            line => Err(self.0.failure(&format!("printed '{line}' instead of 'ready'"))),
         }
     }
 
     /// Starts the measurement.
     pub fn measure(&mut self) -> Result<(), Failure> {
-        self.write_line("measure")
-    }
-
-    pub(super) fn write_line(&mut self, line: &str) -> Result<(), Failure> {
-        self.child.stdin.iter_mut().try_for_each(|input| writeln!(input, "{line}")).within(self.client.name())
+        self.0.write_line("measure")
     }
 
     /// Makes it flush and exit.
     pub fn finish(mut self) -> Result<Summary, Failure> {
-        drop(self.child.stdin.take());
-        parse_summary(&self.next_line()?).map_err(|problem| self.failure(&problem))
-    }
-
-    pub(super) fn next_line(&self) -> Result<String, Failure> {
-        self.lines.recv_timeout(TIMEOUT).map_err(|_| self.failure("exited or timed out"))
-    }
-
-    fn failure(&self, problem: &str) -> Failure {
-        let errors = last_lines(&fs::read_to_string(&self.errors).unwrap_or_default());
-        Failure::new(format!("the {} producer {problem}: {errors}", self.client.name()))
-    }
-}
-
-impl Drop for Producer {
-    fn drop(&mut self) {
-        // Both fail only if the process has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.0.close_input();
+        parse_summary(&self.0.next_line()?).map_err(|problem| self.0.failure(&problem))
     }
 }
 

@@ -3,15 +3,13 @@
 use super::super::Must::{AtMost, Nothing, Times};
 use super::super::{Figure, Load, Must, Row};
 use super::{LARGE_BATCH, USUAL_BATCH, higher, lower};
-use super::{
-    broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second, records_per_second,
-};
+use super::{broker_cpu_per_gigabyte, broker_cpu_per_record, megabytes_of_memory, megabytes_per_second};
 use crate::loads::cluster;
-use crate::loads::cluster::application::Application;
 use crate::loads::cluster::failover::{Fault, Victim};
 use crate::loads::cluster::producers::Client;
 use crate::loads::produce::Shape;
 use crate::servers::Ending;
+use crate::servers::cluster::Setup;
 
 /// A round takes minutes.
 const ROUNDS: u32 = 3;
@@ -28,84 +26,51 @@ pub const ROWS: &[Row] = &[
         cluster::Load::Idle,
     ),
     row(
-        "cluster-lz4",
-        "librdkafka: 6 partitions, lz4, linger.ms=50, 15,000 records a second",
-        COMPRESSED_COST,
-        at_rate(Client::Librdkafka, 6, ("lz4", 50), 15_000),
-    ),
-    row(
-        "cluster-zstd",
-        "librdkafka: 6 partitions, zstd, linger.ms=50, 15,000 records a second",
-        COMPRESSED_COST,
-        at_rate(Client::Librdkafka, 6, ("zstd", 50), 15_000),
-    ),
-    row(
-        "cluster-keyed-100",
-        "librdkafka: 100 partitions, linger.ms=5, 5,000 records a second",
-        KEYED_COST,
-        at_rate(Client::Librdkafka, 100, UNCOMPRESSED, 5_000),
-    ),
-    row(
-        "cluster-keyed-1000",
-        "librdkafka: 1,000 partitions, linger.ms=5, 2,000 records a second",
-        KEYED_COST,
-        at_rate(Client::Librdkafka, 1_000, UNCOMPRESSED, 2_000),
-    ),
-    row(
-        "cluster-sustained-100",
-        "librdkafka: 100 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
-        SUSTAINED,
-        sustained(Client::Librdkafka, 100),
-    ),
-    row(
-        "cluster-sustained-1000",
-        "librdkafka: 1,000 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
-        SUSTAINED,
-        sustained(Client::Librdkafka, 1_000),
-    ),
-    row(
-        "cluster-lz4-java",
-        "The Java client: 6 partitions, lz4, linger.ms=50, 15,000 records a second",
-        COMPRESSED_COST,
-        at_rate(Client::Java, 6, ("lz4", 50), 15_000),
-    ),
-    row(
-        "cluster-zstd-java",
-        "The Java client: 6 partitions, zstd, linger.ms=50, 15,000 records a second",
-        COMPRESSED_COST,
-        at_rate(Client::Java, 6, ("zstd", 50), 15_000),
-    ),
-    row(
-        "cluster-keyed-100-java",
-        "The Java client: 100 partitions, linger.ms=5, 5,000 records a second",
-        KEYED_COST,
-        at_rate(Client::Java, 100, UNCOMPRESSED, 5_000),
-    ),
-    row(
-        "cluster-keyed-1000-java",
-        "The Java client: 1,000 partitions, linger.ms=5, 2,000 records a second",
-        KEYED_COST,
-        at_rate(Client::Java, 1_000, UNCOMPRESSED, 2_000),
-    ),
-    row(
-        "cluster-sustained-100-java",
-        "The Java client: 100 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
-        SUSTAINED,
-        sustained(Client::Java, 100),
-    ),
-    row(
-        "cluster-sustained-1000-java",
-        "The Java client: 1,000 partitions, linger.ms=5, the highest rate with a p99 below 100 ms",
-        SUSTAINED,
-        sustained(Client::Java, 1_000),
-    ),
-    row(
         "cluster-1mb",
         "Three replicas, acks=all, 1 MB batches of 1 KiB records, 5 requests in flight, one connection",
-        &throughput(1.5, 2.0),
+        &throughput(2.5, Times(2.0)),
         produce(LARGE_BATCH),
     ),
-    row("cluster-16kb", "The same with 16 KB batches", &throughput(3.0, 4.0), produce(USUAL_BATCH)),
+    row("cluster-16kb", "The same with 16 KB batches", &throughput(3.0, Times(4.0)), produce(USUAL_BATCH)),
+    row_with(
+        Setup::RoundTrip,
+        "cluster-1mb-rtt",
+        "The load of cluster-1mb with 2 ms of round trip between the nodes",
+        &throughput(2.0, Nothing),
+        produce(LARGE_BATCH),
+    ),
+    row_with(
+        Setup::RoundTrip,
+        "cluster-16kb-rtt",
+        "The load of cluster-16kb with 2 ms of round trip between the nodes",
+        &throughput(2.0, Nothing),
+        produce(USUAL_BATCH),
+    ),
+    row_with(
+        Setup::Tls,
+        "cluster-1mb-tls",
+        "The load of cluster-1mb with TLS everywhere",
+        &throughput(2.0, Nothing),
+        produce(LARGE_BATCH),
+    ),
+    row_with(
+        Setup::Tls,
+        "cluster-16kb-tls",
+        "The load of cluster-16kb with TLS everywhere",
+        &throughput(2.0, Nothing),
+        produce(USUAL_BATCH),
+    ),
+    row(
+        "cluster-perf-test",
+        "The load of cluster-16kb and its consumption, by bench and by Apache Kafka's perf-test tools",
+        &[
+            higher("bench's producer", "MB/s", Nothing, megabytes_per_second),
+            higher("kafka-producer-perf-test", "MB/s", Nothing, |leg| leg.perf_test_rates[0] / 1e6),
+            higher("bench's consumer", "MB/s", Nothing, |leg| leg.read_rate / 1e6),
+            higher("kafka-consumer-perf-test", "MB/s", Nothing, |leg| leg.perf_test_rates[1] / 1e6),
+        ],
+        cluster::Load::PerfTest(shape(USUAL_BATCH)),
+    ),
     row(
         "cluster-latency",
         "Three replicas, acks=all, 500 records of 1 KiB a second: from the time a record is due to its acknowledgement",
@@ -114,6 +79,13 @@ pub const ROWS: &[Row] = &[
             lower("acknowledgement p99", "µs", Nothing, |leg| leg.latency.p99_us),
             lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record),
         ],
+        cluster::Load::Latency { records_per_second: 500 },
+    ),
+    row_with(
+        Setup::RoundTrip,
+        "cluster-latency-rtt",
+        "The load of cluster-latency with 2 ms of round trip between the nodes",
+        &[lower("acknowledgement p50", "µs", Nothing, |leg| leg.latency.p50_us)],
         cluster::Load::Latency { records_per_second: 500 },
     ),
     row(
@@ -204,12 +176,6 @@ pub const ROWS: &[Row] = &[
     )),
 ];
 
-const UNCOMPRESSED: (&str, u32) = ("none", 5);
-const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
-const COMPRESSED_COST: &[Figure] =
-    &[lower("CPU of all nodes", "µs/record", Times(5.0), broker_cpu_per_record), END_TO_END];
-const KEYED_COST: &[Figure] = &[END_TO_END, lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record)];
-const SUSTAINED: &[Figure] = &[higher("sustained rate", "records/s", Times(4.0), records_per_second)];
 const ROLLING_RESTART: &[Figure] =
     &[lower("time for all three", "s", Times(5.0), |leg| leg.restart_seconds), AFTER_SIGTERM[0], AFTER_SIGTERM[1]];
 const MANY_PARTITIONS: &[Figure] = &[
@@ -228,7 +194,17 @@ const AFTER_SILENCE: &[Figure] = &[
 ];
 
 const fn row(name: &'static str, what: &'static str, figures: &'static [Figure], load: cluster::Load) -> Row {
-    Row { name, what, figures, most_rounds: ROUNDS, load: Load::Cluster(load) }
+    row_with(Setup::Plain, name, what, figures, load)
+}
+
+pub(super) const fn row_with(
+    setup: Setup,
+    name: &'static str,
+    what: &'static str,
+    figures: &'static [Figure],
+    load: cluster::Load,
+) -> Row {
+    Row { name, what, figures, most_rounds: ROUNDS, load: Load::Cluster(load, setup) }
 }
 
 /// A row that takes Apache Kafka minutes.
@@ -237,15 +213,11 @@ const fn once(row: Row) -> Row {
 }
 
 const fn produce(batch_bytes: usize) -> cluster::Load {
-    cluster::Load::Produce(Shape { value_bytes: 1024, batch_bytes, partitions: 1, depth: 5 })
+    cluster::Load::Produce(shape(batch_bytes))
 }
 
-const fn at_rate(client: Client, partitions: i32, batching: (&'static str, u32), rate: u32) -> cluster::Load {
-    cluster::Load::Application(Application { client, partitions, batching, rate, searches: false })
-}
-
-const fn sustained(client: Client, partitions: i32) -> cluster::Load {
-    cluster::Load::Application(Application { client, partitions, batching: UNCOMPRESSED, rate: 2_000, searches: true })
+const fn shape(batch_bytes: usize) -> Shape {
+    Shape { value_bytes: 1024, batch_bytes, partitions: 1, depth: 5 }
 }
 
 const fn fault(victim: Victim, ending: Ending) -> cluster::Load {
@@ -256,10 +228,10 @@ const fn silence(victim: Victim, ending: Ending) -> cluster::Load {
     cluster::Load::Failover(Fault { victim, ending, clients: Client::TUNED })
 }
 
-const fn throughput(times_faster: f64, times_cheaper: f64) -> [Figure; 2] {
+const fn throughput(times_faster: f64, cost: Must) -> [Figure; 2] {
     [
         higher("throughput", "MB/s", Times(times_faster), megabytes_per_second),
-        lower("CPU of all nodes", "s/GB", Times(times_cheaper), broker_cpu_per_gigabyte),
+        lower("CPU of all nodes", "s/GB", cost, broker_cpu_per_gigabyte),
     ]
 }
 

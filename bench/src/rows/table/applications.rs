@@ -1,0 +1,124 @@
+//! The application benchmarks on three nodes. The suffixes `-java` and `-tls` select the Java client and TLS.
+
+use super::super::Must::{AtMost, Nothing, Times};
+use super::super::{Figure, Must, Row};
+use super::cluster::row_with;
+use super::{baseline, broker_cpu_per_record, higher, lower, records_per_second};
+use crate::loads::cluster::Load;
+use crate::loads::cluster::application::{Application, Scenario};
+use crate::loads::cluster::producers::Client;
+use crate::servers::cluster::Setup;
+
+/// A load with each client, in plaintext and over TLS.
+macro_rules! variants {
+    ($name:literal, $what:literal, $figures:expr, $load:expr) => {{
+        let (librdkafka, java) = ($load, Application { client: Client::Java, ..$load });
+        &[
+            row($name, concat!("librdkafka: ", $what), $figures, librdkafka, Setup::Plain),
+            row(concat!($name, "-java"), concat!("Java: ", $what), $figures, java, Setup::Plain),
+            row(concat!($name, "-tls"), concat!("librdkafka, TLS: ", $what), $figures, librdkafka, Setup::Tls),
+            row(concat!($name, "-java-tls"), concat!("Java, TLS: ", $what), $figures, java, Setup::Tls),
+        ]
+    }};
+}
+
+/// The rows, grouped by load.
+pub const ROWS: &[&[Row]] = &[
+    variants!("cluster-keyed-100", "100 partitions, 5,000 records a second", COST, keyed(100, 5_000)),
+    variants!(
+        "cluster-sustained-100",
+        "100 partitions, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        Application { scenario: Scenario::Sustained, ..keyed(100, 4_000) }
+    ),
+    variants!(
+        "cluster-lz4",
+        "6 partitions, lz4, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        Application { batching: ("lz4", 50), ..keyed(6, 15_000) }
+    ),
+    variants!(
+        "cluster-zstd",
+        "6 partitions, zstd, linger.ms=50, 15,000 records a second",
+        COMPRESSED_COST,
+        Application { batching: ("zstd", 50), ..keyed(6, 15_000) }
+    ),
+    variants!("cluster-keyed-1000", "1,000 partitions, 2,000 records a second", COST, keyed(1_000, 2_000)),
+    variants!(
+        "cluster-sustained-1000",
+        "1,000 partitions, the highest rate with a p99 below 100 ms",
+        SUSTAINED,
+        Application { scenario: Scenario::Sustained, ..keyed(1_000, 1_000) }
+    ),
+    variants!(
+        "cluster-producers-50",
+        "50 producers, 6 partitions, 1,000 records a second in all",
+        COST,
+        Application { producers: 50, ..keyed(6, 1_000) }
+    ),
+    &[
+        row(
+            "cluster-retention",
+            "librdkafka: 6 partitions, 10,000 records a second, past a retention of 16 MiB in segments of 4 MiB",
+            COST,
+            Application { scenario: Scenario::PastRetention, ..keyed(6, 10_000) },
+            Setup::FrequentRetention,
+        ),
+        row(
+            "cluster-backlog",
+            "librdkafka: 6 partitions, 500 records a second, alone and beside a consumer of a cold backlog",
+            &beside_backlog(Nothing),
+            BESIDE_BACKLOG,
+            Setup::Plain,
+        ),
+        row(
+            "cluster-backlog-slow-disk",
+            "The load of cluster-backlog on a disk with 2 ms of latency and 250 MB/s",
+            &beside_backlog(AtMost(1.5)),
+            BESIDE_BACKLOG,
+            Setup::SlowDisk,
+        ),
+    ],
+];
+
+const BESIDE_BACKLOG: Application = Application { scenario: Scenario::ColdBacklog, ..keyed(6, 500) };
+
+const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
+const CLIENT_SHARE: Figure = baseline("CPU of the clients", "% of the machine", |leg| leg.client_share * 100.0);
+const COST: &[Figure] = &[END_TO_END, cpu(Nothing), CLIENT_SHARE];
+const COMPRESSED_COST: &[Figure] = &[cpu(Times(5.0)), END_TO_END, CLIENT_SHARE];
+const SUSTAINED: &[Figure] = &[higher("sustained rate", "records/s", Times(4.0), records_per_second), CLIENT_SHARE];
+
+const fn row(
+    name: &'static str,
+    what: &'static str,
+    figures: &'static [Figure],
+    load: Application,
+    setup: Setup,
+) -> Row {
+    row_with(setup, name, what, figures, Load::Application(load))
+}
+
+const fn keyed(partitions: i32, rate: u32) -> Application {
+    let (client, batching) = (Client::Librdkafka, ("none", 5));
+    Application { client, producers: 1, partitions, batching, rate, scenario: Scenario::FixedRate }
+}
+
+/// A run in which the brokers did not keep up has no value.
+const fn cpu(must: Must) -> Figure {
+    lower(
+        "CPU of all nodes",
+        "µs/record",
+        must,
+        |leg| if leg.is_overloaded { f64::NAN } else { broker_cpu_per_record(leg) },
+    )
+}
+
+const fn beside_backlog(must: Must) -> [Figure; 4] {
+    [
+        END_TO_END,
+        lower("p99 without the cold reader", "ms", Nothing, |leg| leg.latency_alone.p99_us / 1e3),
+        lower("p99 relative to no cold reader", "times", must, |leg| leg.latency.p99_us / leg.latency_alone.p99_us),
+        higher("cold reader", "MB/s", Nothing, |leg| leg.read_rate / 1e6),
+    ]
+}
