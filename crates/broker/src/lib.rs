@@ -42,6 +42,7 @@ mod quotas;
 mod request;
 mod router;
 mod scrub;
+mod share_partitions;
 #[cfg(test)]
 mod simulation;
 mod tasks;

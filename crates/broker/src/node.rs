@@ -33,6 +33,7 @@ use crate::peers::{BrokerClient, LostBrokers, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::{Connections, Quotas, Throttles};
 use crate::scrub::Scrubber;
+use crate::share_partitions::SharePartitions;
 use crate::tasks::{self, Watched};
 
 /// A request may wait so long at the most, whatever it says.
@@ -98,6 +99,7 @@ pub(crate) struct Broker {
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) markers: Arc<MarkerWriter>,
     pub(crate) persister: Arc<Persister>,
+    pub(crate) share_partitions: Arc<SharePartitions>,
     /// Asks the transaction coordinators of other brokers to verify or add partitions.
     pub(crate) coordinators: BrokerClient,
     pub(crate) compaction: Arc<Compaction>,

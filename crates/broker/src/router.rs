@@ -176,6 +176,7 @@ impl Service for Router {
     }
 
     fn closed(&self, session: &Arc<Session>) {
+        session.share_sessions().end();
         let grace = if session.software() == Some(SOFTWARE_NAME) { GRACE } else { APACHE_GRACE };
         if let Some(presence) = session.peer().take_presence() {
             presence.closed(grace);

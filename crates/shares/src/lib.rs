@@ -4,6 +4,7 @@
 //! them as [`StateBatch`]es with the share coordinator. Membership and assignment are in the `groups` crate.
 
 pub mod coordinator;
+pub mod partition;
 mod state_batch;
 
 pub use state_batch::{DeliveryState, StateBatch};

@@ -114,7 +114,7 @@ const BROKER: Layers = &[
     &["kraft", "log_manager"],
     &["controller_link", "detector", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
-    &["compaction", "publish", "scrub"],
+    &["compaction", "publish", "scrub", "share_partitions"],
     &["node"],
     &["request", "gauges", "http"],
     &["api"],

@@ -20,6 +20,7 @@ pub(crate) mod records;
 pub(crate) mod security;
 mod serve;
 pub(crate) mod share_groups;
+pub(crate) mod share_records;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -140,6 +141,8 @@ rows! {
     DescribeTopicPartitions => local(topics::describe_topic_partitions::handle),
     ShareGroupHeartbeat => local(share_groups::heartbeat::handle),
     ShareGroupDescribe => local(share_groups::describe::handle),
+    ShareFetch => pipelined(share_records::share_fetch::handle),
+    ShareAcknowledge => pipelined(share_records::share_acknowledge::handle),
     AddRaftVoter => forwarded(quorum::voters::add),
     RemoveRaftVoter => forwarded(quorum::voters::remove),
     UpdateRaftVoter => local(quorum::voters::update),

@@ -16,6 +16,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         ("members", members, "vltava.group.memory.bytes"),
         ("offsets", offsets, "vltava.offset.memory.bytes"),
         ("transactions", transactions, "vltava.transaction.memory.bytes"),
+        ("shares", node.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
         ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
         ("indexes", node.memory.logs.index_bytes() + node.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
         ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),

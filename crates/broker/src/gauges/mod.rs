@@ -64,6 +64,7 @@ impl Printer {
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
+            broker.share_partitions.print(page);
             self.rates.print(
                 "kafka_server_leaderreplication_byte_rate",
                 &[],

@@ -44,6 +44,7 @@ use crate::producer_ids::ProducerIds;
 use crate::publish::{Publisher, ReplicaPublisher};
 use crate::quotas::{Connections, Quotas, Throttles};
 use crate::scrub::Scrubber;
+use crate::share_partitions::{SharePartitions, ShareParts};
 use crate::tasks::{self, Group, Watched};
 
 /// A node that is put together, and the parts that its start sets running.
@@ -203,8 +204,21 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         metrics: node.metrics.replication.clone(),
         lines: observe::Seldom::new(),
     };
+    let share_partitions = SharePartitions::new(ShareParts {
+        settings: settings.clone(),
+        clock: clock.clone(),
+        random: node.random.clone(),
+        cluster: cluster.clone(),
+        controller: node.controller.clone(),
+        partitions: partitions.clone(),
+        persister: persister.clone(),
+        brokers: brokers(),
+        work: node.memory.work.clone(),
+        background: background.clone(),
+    });
     Broker {
         partitions,
+        share_partitions,
         fetchers: Arc::new(Fetchers::new(fetcher_parts, settings, background.clone())),
         isr: Arc::new(isr),
         throttles,

@@ -22,6 +22,7 @@ use crate::fetch_sessions::KeptConsumer;
 use crate::metrics::{Introduced, Software};
 use crate::node::Node;
 use crate::partition::{Partition, Precedence};
+use crate::share_partitions::ConnectionSessions;
 use crate::tasks::Alarm;
 
 /// What the node remembers of a connection.
@@ -54,6 +55,7 @@ pub(crate) struct Session {
     consumer: Mutex<KeptConsumer>,
     coalescer: Coalescer,
     alarm: Alarm,
+    share_sessions: ConnectionSessions,
     rejected_batches: RejectedBatches,
     usage: ClientUsage,
     _registration: Registration,
@@ -93,6 +95,7 @@ impl Session {
             consumer: Mutex::default(),
             coalescer: Coalescer::default(),
             alarm: Alarm::default(),
+            share_sessions: ConnectionSessions::default(),
             rejected_batches: RejectedBatches::default(),
         })
     }
@@ -139,6 +142,10 @@ impl Session {
 
     pub(crate) fn rejected_batches(&self) -> &RejectedBatches {
         &self.rejected_batches
+    }
+
+    pub(crate) fn share_sessions(&self) -> &ConnectionSessions {
+        &self.share_sessions
     }
 
     pub(crate) fn usage(&self) -> &ClientUsage {

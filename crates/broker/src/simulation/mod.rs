@@ -62,6 +62,7 @@ const SOMETIMES: &[&str] = &[
     "a commit of the past was refused",
     "a static member was replaced",
     "a log was compacted",
+    "a record got a dead letter",
 ];
 
 /// The same for a cluster.
@@ -74,6 +75,8 @@ const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
     "a metadata snapshot was downloaded",
     "replication was throttled",
     "a voter was removed",
+    "a record got a dead letter",
+    "a new leader delivered a record again",
 ];
 
 fn script_of(shape: &Shape) -> Vec<Step> {

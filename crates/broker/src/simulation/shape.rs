@@ -26,6 +26,7 @@ const COMMON: &[(&str, &str)] = &[
     ("group.consumer.session.timeout.ms", "10000"),
     ("group.consumer.min.heartbeat.interval.ms", "200"),
     ("group.consumer.heartbeat.interval.ms", "1000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
 ];
 
 /// The settings of a cluster. Long fetch waits make an idle cluster cheap to simulate.
@@ -33,6 +34,7 @@ const REPLICATED: &[(&str, &str)] = &[
     ("default.replication.factor", "3"),
     ("offsets.topic.replication.factor", "3"),
     ("transaction.state.log.replication.factor", "3"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
     ("replica.lag.time.max.ms", "6000"),
     ("replica.fetch.wait.max.ms", "3000"),
     ("broker.session.timeout.ms", "6000"),
@@ -140,6 +142,8 @@ impl Shape {
         }
         put("offsets.topic.num.partitions", &INTERNAL_PARTITIONS.to_string());
         put("transaction.state.log.num.partitions", &INTERNAL_PARTITIONS.to_string());
+        put("share.coordinator.state.topic.num.partitions", &INTERNAL_PARTITIONS.to_string());
+        put("share.coordinator.state.topic.min.isr", &self.min_in_sync.to_string());
         put("min.insync.replicas", &self.min_in_sync.to_string());
         put("transaction.state.log.min.isr", &self.min_in_sync.to_string());
         put("controller.quorum.auto.join.enable", &self.has_auto_join.to_string());

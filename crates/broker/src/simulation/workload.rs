@@ -9,6 +9,7 @@ use types::Offset;
 
 use super::clients::admin::{self, Admin};
 use super::clients::reader::{self, Found};
+use super::clients::sharer::{self, Sharer};
 use super::clients::{Classic, Consumer, Transactor, Watcher, Worker, Writer, committer};
 use super::executor::CLIENTS;
 use super::history::{Place, violated};
@@ -51,6 +52,8 @@ pub(super) struct Staff {
     writers: Vec<Work>,
     transactors: Vec<Work>,
     consumers: Vec<Work>,
+    /// Each consumer's step is also one of a share group's member.
+    sharers: Vec<Work>,
     classics: Vec<Work>,
     watchers: Vec<Work>,
     admins: Vec<Work>,
@@ -76,7 +79,10 @@ impl Staff {
         let client = match deed {
             Deed::Write { writer, .. } | Deed::GiveUp { writer } => &self.writers[writer],
             Deed::Transact { transactor, .. } => &self.transactors[transactor],
-            Deed::Consume { consumer, .. } => &self.consumers[consumer],
+            Deed::Consume { consumer, .. } => {
+                self.send(&self.sharers[consumer], seed, deed);
+                &self.consumers[consumer]
+            }
             Deed::Join { classic, .. } => &self.classics[classic],
             Deed::Watch => &self.watchers[0],
             Deed::ChangeTopics
@@ -87,6 +93,10 @@ impl Staff {
             | Deed::ChangeVoters => &self.admins[0],
             _ => return false,
         };
+        self.send(client, seed, deed)
+    }
+
+    fn send(&self, client: &Work, seed: u64, deed: Deed) -> bool {
         self.unfinished.fetch_add(1, Ordering::Relaxed);
         client.send((seed, deed)).is_ok()
     }
@@ -109,7 +119,7 @@ impl World {
     /// Starts the nodes and creates the topics. Clients begin to wait for work.
     pub(super) fn employ(&mut self) {
         self.settle();
-        let mut client = self.client("founder");
+        let (mut client, backoff_ms) = (self.client("founder"), self.shape.seed % 2 * 200);
         self.complete(async move {
             admin::create(&mut client, "orders", 3, &[]).await;
             admin::create(&mut client, "scrap", 1, &[]).await;
@@ -118,7 +128,9 @@ impl World {
             admin::create(&mut client, COMPACTED, 1, &configs).await;
             admin::find_coordinator(&mut client, 0).await;
             admin::find_coordinator(&mut client, 1).await;
+            sharer::create_group(&mut client, &["orders", "scrap", COMPACTED], backoff_ms).await;
         });
+        self.settle();
         let _clients = self.executor.enter(CLIENTS);
         for number in 0..WRITERS {
             let (place, keys) = match number {
@@ -137,6 +149,7 @@ impl World {
         for number in 0..CONSUMERS {
             let consumer = Consumer::new(self.client(&format!("consumer-{number}")), GROUPS[0].0, number);
             self.staff.consumers.push(self.staff.hire(consumer));
+            self.staff.sharers.push(self.staff.hire(self.sharer(&format!("sharer-{number}"))));
         }
         for number in 0..CLASSICS {
             let instance = (number + 2 >= CLASSICS).then_some("same");
@@ -149,6 +162,12 @@ impl World {
             scrap: scrap(),
             changes_voters: !self.shape.has_auto_join,
         }));
+    }
+
+    fn sharer(&self, name: &str) -> Sharer {
+        let image = self.nodes().next().expect("the cluster has settled").cluster.image();
+        let with_id = |place: Place| Some((place.clone(), image.topic_id(&place.0)?));
+        Sharer::new(self.client(name), places().into_iter().map(|it| with_id(it).expect("a topic")).collect())
     }
 
     /// Does one step.
@@ -181,6 +200,9 @@ impl World {
         history.check_transactions(&rest.committed, &rest.offsets);
         history.check_rest();
         drop(history);
+        let mut sharer = self.sharer("drainer");
+        self.complete(async move { sharer.drain(&rest.committed).await });
+        self.settle();
         for node in self.nodes() {
             if node.broker.as_ref().is_some_and(|it| !it.groups.are_as_logged() || !it.transactions.are_as_logged()) {
                 violated(format!("X8: a coordinator of broker {} does not know what its log says", node.id));

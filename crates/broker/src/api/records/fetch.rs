@@ -33,7 +33,7 @@ use crate::tasks;
 /// Slices up to this size are copied: one write for the whole answer costs less than one `sendfile` for each.
 const COPY_UP_TO: u32 = 16 * 1024;
 /// Nobody waits longer for records, whatever he asks for: the answer is empty then, and the client asks again.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
 
 /// A request may name so many partitions, and twice those that there are: an entry takes many times its bytes in memory.
 const NAMED_PARTITIONS: usize = 100_000;
@@ -201,18 +201,18 @@ impl Found {
 }
 
 /// The data of an answer: what goes out by file, in the order of the deferred records.
-pub(super) struct Slices {
-    pub(super) deferred: Vec<FileSlice>,
+pub(crate) struct Slices {
+    pub(crate) deferred: Vec<FileSlice>,
     /// So many more bytes may be copied.
     room: usize,
 }
 
 impl Slices {
-    pub(super) fn of(node: &Node) -> Slices {
+    pub(crate) fn of(node: &Node) -> Slices {
         Slices { deferred: Vec::new(), room: node.memory.work.usual().bytes() / 2 }
     }
 
-    fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
+    pub(crate) fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
         let Some(slice) = slice else { return Ok(Records::default()) };
         if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {
             let copied = slice.read_if_cached().map_err(|error| {

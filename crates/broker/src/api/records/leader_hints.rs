@@ -66,12 +66,12 @@ fn has_moved(code: i16) -> bool {
 }
 
 /// A local replica learns of a new leader just before the image is published; without one, only the image knows.
-fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, number: i32) -> (NodeId, LeaderEpoch) {
+pub(crate) fn newest(local: (NodeId, LeaderEpoch), topic: Option<&Arc<Topic>>, number: i32) -> (NodeId, LeaderEpoch) {
     let registered = topic.and_then(|topic| topic.partitions.get(&number));
     registered.filter(|it| it.leader_epoch > local.1).map_or(local, |it| (it.leader, it.leader_epoch))
 }
 
-fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {
+pub(crate) fn endpoint_of(context: &Context, id: NodeId) -> Option<(NodeId, Str, i32, Option<Str>)> {
     let image: &ClusterImage = &context.node.cluster.image();
     let broker = image.broker(id)?;
     let endpoint = broker.endpoint(context.session.listener())?;

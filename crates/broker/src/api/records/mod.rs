@@ -4,7 +4,7 @@ mod consumer_fetch;
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
 pub(crate) mod fetch;
-mod leader_hints;
+pub(super) mod leader_hints;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;

@@ -7,6 +7,7 @@ mod consumer;
 pub(super) mod operator;
 pub(super) mod reader;
 mod routes;
+pub(super) mod sharer;
 mod transactor;
 mod watcher;
 mod writer;

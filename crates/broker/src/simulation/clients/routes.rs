@@ -152,6 +152,8 @@ routed! {
 
     TxnOffsetCommitRequest: |it| group(&it.group_id), |it| it.topics[0].partitions[0].error_code;
     OffsetCommitRequest: |it| group(&it.group_id), |it| it.topics[0].partitions[0].error_code;
+    ShareGroupHeartbeatRequest: |it| group(&it.group_id), |it| it.error_code;
+    AlterShareGroupOffsetsRequest: |it| group(&it.group_id), |it| it.error_code;
     LeaveGroupRequest: |it| group(&it.group_id), |it| it.error_code;
     OffsetFetchRequest: |it| group(&it.group_id), |it| it.error_code, fn reads_group() -> bool { true };
     JoinGroupRequest: |it| group(&it.group_id), |it| it.error_code, fn reads_group() -> bool { true };

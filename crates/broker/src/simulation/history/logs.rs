@@ -55,7 +55,7 @@ impl History {
         }
     }
 
-    fn must_be_committed(&self, value: &str) {
+    pub(super) fn must_be_committed(&self, value: &str) {
         let transaction = self.records.get(value).and_then(|written| written.transaction);
         if let Some(number) = transaction.filter(|&number| !self.may_have_committed(number)) {
             violated(format!("X4: {value} is visible, and its transaction {number} has not committed"));

@@ -21,12 +21,15 @@
 //! | G3 | who is no longer part of a group commits nothing |
 //! | G4 | a rebalance comes to an end |
 //! | G5 | one member at a time bears an instance id |
+//! | G6 | in a share group no record is lost, locked by two members, delivered after its acceptance, or counted past the limit |
 
 mod groups;
 mod logs;
+mod shares;
 mod transactions;
 
 pub(super) use groups::Member;
+pub(super) use shares::Delivery;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +79,7 @@ pub(super) struct History {
     transactions: transactions::Transactions,
     logs: logs::Logs,
     groups: groups::Groups,
+    shared: shares::SharedRecords,
     /// Records before these offsets may have been deleted.
     deleted: BTreeMap<Place, Offset>,
 }
@@ -100,6 +104,7 @@ impl History {
             transactions: transactions::Transactions::default(),
             logs: logs::Logs::default(),
             groups: groups::Groups::default(),
+            shared: BTreeMap::new(),
             deleted: BTreeMap::new(),
         }
     }

@@ -1,0 +1,70 @@
+//! The acknowledgements of a ShareFetch or ShareAcknowledge request. They are applied before the request first waits,
+//! and confirmed when the share coordinator has stored them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use shares::partition::{AcknowledgeError, Acknowledgements};
+use types::{ErrorCode, Offset};
+
+use super::access::{self, Failure};
+use crate::request::Context;
+use crate::share_partitions::{LedPartition, PartitionId, ShareSession};
+use crate::tasks;
+
+/// How long a response waits for the share coordinator. The write can still succeed later.
+const STORE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The first offset, last offset and types of each batch, by partition.
+pub(super) type Batches<'r> = BTreeMap<PartitionId, Vec<(Offset, Offset, &'r [i8])>>;
+
+/// A share partition, and the number of the write to wait for.
+type Write = (Arc<LedPartition>, u64);
+
+/// Acknowledgements that are applied or rejected.
+pub(super) struct Applied(Vec<(PartitionId, Result<Write, Failure>)>);
+
+impl From<AcknowledgeError> for Failure {
+    fn from(error: AcknowledgeError) -> Failure {
+        Failure(error.code(), Some(error.to_string().into()))
+    }
+}
+
+/// Applies the acknowledgements of the partitions that have some.
+pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<'_>, may_renew: bool) -> Applied {
+    let apply = |id, batches| -> Result<Write, Failure> {
+        access::leader(context, id)?;
+        let batches = Acknowledgements::new(batches, may_renew)?;
+        let not_loaded = || {
+            Failure::new(ErrorCode::UnknownTopicOrPartition, "this leader has not delivered the records; fetch again")
+        };
+        let led = session.led(id).ok_or_else(not_loaded)?;
+        let write = led.acknowledge(session.owner, &batches).ok_or_else(not_loaded)??;
+        Ok((led, write))
+    };
+    Applied(batches.into_iter().filter(|it| !it.1.is_empty()).map(|(id, batches)| (id, apply(id, batches))).collect())
+}
+
+impl Applied {
+    /// Waits for the share coordinator, and returns the partitions that have failed.
+    pub(super) async fn failures(self, context: &Context) -> BTreeMap<PartitionId, Failure> {
+        let counts = &context.node.broker().share_partitions.metrics.acknowledgements;
+        counts.total.add(self.0.len() as u64);
+        let (deadline, mut failures) = (tasks::now() + STORE_TIMEOUT, BTreeMap::new());
+        for (id, applied) in self.0 {
+            let result = match applied {
+                Ok((led, write)) => {
+                    tasks::timeout_at(deadline, led.stored(write)).await.unwrap_or(ErrorCode::RequestTimedOut).into()
+                }
+                Err(failure) => failure,
+            };
+            let Failure(code, _) = result;
+            if !code.is_none() {
+                counts.failed.add(1);
+                failures.insert(id, result);
+            }
+        }
+        failures
+    }
+}

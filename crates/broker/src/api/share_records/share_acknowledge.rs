@@ -1,0 +1,68 @@
+//! ShareAcknowledge (79), versions 1–2: accepts, releases or rejects acquired records, or renews their locks.
+//!
+//! Behaviour: a partition's acknowledgements apply all or not at all. Epoch -1 then closes the session.
+//! Version notes: 2 adds renewals (KIP-1222).
+//! Authorization: Read on the group and on each topic.
+
+use types::ErrorCode;
+use wire::share_acknowledge_response::{CurrentLeader, NodeEndpoint, Partition, Response};
+use wire::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+
+use super::access::{self, Failure, LeaderHints};
+use super::acknowledgements::{self, Applied, Batches};
+use crate::request::Context;
+use crate::share_partitions::{PartitionId, ShareSession};
+
+pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
+    let (named, applied, acquisition_lock_timeout_ms) = match begin(&context, request) {
+        Ok(begun) => begun,
+        Err(Failure(code, error_message)) => {
+            return ShareAcknowledgeResponse { error_code: code.code(), error_message, ..Default::default() };
+        }
+    };
+    let (mut failures, mut hints) = (applied.failures(&context).await, LeaderHints::default());
+    let mut partition = |id: &PartitionId| {
+        let Failure(code, error_message) = failures.remove(id).unwrap_or(Failure::NONE);
+        let (leader_id, leader_epoch) = hints.of(&context, *id, &[code]);
+        let current_leader = CurrentLeader { leader_id, leader_epoch, ..Default::default() };
+        Partition {
+            partition_index: id.1,
+            error_code: code.code(),
+            error_message,
+            current_leader,
+            ..Default::default()
+        }
+    };
+    let topics = named.chunk_by(|one, next| one.0 == next.0).map(|ids| Response {
+        topic_id: ids[0].0,
+        partitions: ids.iter().map(&mut partition).collect(),
+        ..Default::default()
+    });
+    let responses = topics.collect();
+    let endpoint = |(node_id, host, port, rack)| NodeEndpoint { node_id, host, port, rack, ..Default::default() };
+    let node_endpoints = hints.endpoints(&context).map(endpoint).collect();
+    ShareAcknowledgeResponse { acquisition_lock_timeout_ms, responses, node_endpoints, ..Default::default() }
+}
+
+/// Returns the request's partitions, their acknowledgements and the lock duration.
+fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<PartitionId>, Applied, i32), Failure> {
+    let (key, epoch) = (access::member(context, request.group_id, request.member_id)?, request.share_session_epoch);
+    if epoch == 0 {
+        return Err(Failure::new(ErrorCode::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
+    }
+    let session = context.node.broker().share_partitions.continue_session(&key, epoch)?;
+    let mut batches = Batches::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let listed = partition.acknowledgement_batches.iter();
+            let listed = listed.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.as_slice()));
+            batches.entry((topic.topic_id, partition.partition_index)).or_default().extend(listed);
+        }
+    }
+    let named = batches.keys().copied().collect();
+    let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
+    if epoch == ShareSession::FINAL_EPOCH {
+        session.end();
+    }
+    Ok((named, applied, session.lock_ms()))
+}

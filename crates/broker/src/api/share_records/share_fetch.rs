@@ -1,0 +1,264 @@
+//! ShareFetch (78), versions 1–2: applies acknowledgements, then acquires records for a member of a share group.
+//!
+//! Behaviour: records are acquired after the acknowledgements are stored, so that an idle member gets them first. The
+//! request waits for `MinBytes`, for at most `MaxWaitMs`, or until the next request of its session or connection. The
+//! response has the partitions that the request names, and those with records or an error. Acquired records are never
+//! withheld for a quota; the client is throttled afterwards.
+//! Version notes: 2 adds the acquire mode (KIP-1206) and renewals (KIP-1222).
+//! Authorization: Read on the group and on each topic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::QuotaKey;
+use tokio::time::Instant;
+use types::ErrorCode;
+use wire::share_fetch_response::{AcquiredRecord, CurrentLeader, NodeEndpoint, Partition, Response};
+use wire::{Records, ShareFetchRequest, ShareFetchResponse};
+
+use super::access::{self, Failure, LeaderHints};
+use super::acknowledgements::{self, Applied, Batches};
+use crate::api::records::fetch::{LONGEST_WAIT, Slices};
+use crate::partition::Waiter;
+use crate::quotas::client;
+use crate::request::{Context, Outcome};
+use crate::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
+use crate::tasks;
+
+/// A fetch waits this long for the share coordinator even if its `MaxWaitMs` is shorter. Otherwise a client that polls
+/// without waiting could always miss the leader's lease.
+const COORDINATOR_WAIT: Duration = Duration::from_millis(500);
+
+/// The partitions of the response.
+type Results = BTreeMap<PartitionId, Result<Option<Delivery>, ErrorCode>>;
+
+/// A request that has taken effect in its session.
+struct Fetch {
+    session: Arc<ShareSession>,
+    epoch: i32,
+    limits: FetchLimits,
+    min_bytes: u32,
+    /// The partitions to read, rotated so that none starves.
+    sources: Vec<(PartitionId, Arc<Attachment>)>,
+}
+
+pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outcome<ShareFetchResponse> {
+    let (node, arrivals) = (&*context.node, context.session.arrivals());
+    let deadline = tasks::now() + tasks::millis(request.max_wait_ms).min(LONGEST_WAIT);
+    let (mut fetch, applied, mut results) = match begin(&context, request) {
+        Ok(begun) => begun,
+        Err(Failure(code, error_message)) => {
+            if code == ErrorCode::ShareSessionLimitReached {
+                // Clients retry at once.
+                tasks::timeout_at(deadline, context.session.another_after(arrivals)).await;
+            }
+            return ShareFetchResponse { error_code: code.code(), error_message, ..Default::default() }.into();
+        }
+    };
+    let limited = context.principal().filter(|_| node.quotas.limit(QuotaKey::ConsumerByteRate));
+    let limited = limited.map(|principal| client(principal.name(), context.client_id()));
+    let max_bytes = limited.as_ref().map_or(u32::MAX, |it| node.quotas.fetch_room(it)).min(fetch.limits.max_bytes);
+    (fetch.limits.max_bytes, fetch.min_bytes) = (max_bytes, fetch.min_bytes.min(max_bytes));
+
+    let failures = applied.failures(&context).await;
+    // A client must learn of a moved partition at once. For a lasting error it would only repeat the request.
+    let has_moved = results.values().any(|it| matches!(it, Err(ErrorCode::NotLeaderOrFollower)));
+    let deadline = if has_moved || !failures.is_empty() { tasks::now() } else { deadline };
+    if !fetch.sources.is_empty() {
+        tokio::select! {
+            biased;
+            () = fetch.acquire_or_wait(&context, deadline, &mut results) => {}
+            () = context.session.another_after(arrivals) => {}
+        }
+    }
+    let bytes: f64 = results.values().flatten().flatten().map(|it| f64::from(it.slice.length)).sum();
+    let pause = limited.map(|it| node.quotas.use_up(QuotaKey::ConsumerByteRate, &it, bytes, node.clock.monotonic()));
+    respond(&context, &fetch.session, results, failures).and_pause(pause.unwrap_or_default())
+}
+
+fn validate(request: &ShareFetchRequest, batches: &Batches<'_>) -> Result<(), Failure> {
+    let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    let message = if request.share_session_epoch == 0 && batches.values().any(|it| !it.is_empty()) {
+        "the request that opens a share session must not have acknowledgements"
+    } else if request.is_renew_ack && limits != [0; 4] {
+        "with IsRenewAck, MaxWaitMs, MinBytes, MaxBytes and MaxRecords must be 0"
+    } else if !(0..=1).contains(&request.share_acquire_mode) {
+        "ShareAcquireMode must be 0 (batch_optimized) or 1 (record_limit)"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Everything that happens before the first wait. It consumes the request, whose buffer a parked fetch must not hold.
+fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Applied, Results), Failure> {
+    let key = access::member(context, request.group_id.take(), request.member_id.take())?;
+    let mut batches = Batches::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let listed = partition.acknowledgement_batches.iter();
+            let listed = listed.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.as_slice()));
+            batches.entry((topic.topic_id, partition.partition_index)).or_default().extend(listed);
+        }
+    }
+    validate(&request, &batches)?;
+    let (broker, epoch) = (context.node.broker(), request.share_session_epoch);
+    let full = || {
+        let message = "the broker has reached group.share.max.share.sessions or vltava.share.memory.bytes";
+        Failure::new(ErrorCode::ShareSessionLimitReached, message)
+    };
+    let session = match epoch {
+        0 => broker.share_partitions.open_session(&key, context.session.share_sessions()).ok_or_else(full)?,
+        _ => broker.share_partitions.continue_session(&key, epoch)?,
+    };
+    let mut results: Results = batches.keys().map(|id| (*id, Ok(None))).collect();
+    let forgotten = request.forgotten_topics_data.iter();
+    let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|number| (topic.topic_id, *number)));
+    let Some(mut ids) = session.update(results.keys().copied(), forgotten) else {
+        session.end();
+        return Err(full());
+    };
+    let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
+    if epoch == ShareSession::FINAL_EPOCH {
+        session.end();
+    }
+    if epoch == ShareSession::FINAL_EPOCH || request.max_records <= 0 {
+        ids.clear();
+    }
+    broker.share_partitions.metrics.fetches.total.add(ids.len() as u64);
+    let (rotation, mut sources) = (epoch as usize % ids.len().max(1), Vec::new());
+    ids.rotate_left(rotation);
+    for id in ids {
+        match access::leader(context, id).and_then(|partition| session.attachment(&partition)) {
+            Ok(attachment) => sources.push((id, attachment)),
+            Err(code) => drop(results.insert(id, Err(code))),
+        }
+    }
+    let limits = FetchLimits {
+        max_records: request.max_records.into(),
+        batch_size: request.batch_size.into(),
+        is_exact: request.share_acquire_mode == 1,
+        max_bytes: request.max_bytes.min(broker.max_fetch_bytes).max(0) as u32,
+        at_least_one: true,
+        arrived: context.node.clock.monotonic(),
+    };
+    Ok((Fetch { session, epoch, limits, min_bytes: request.min_bytes.max(0) as u32, sources }, applied, results))
+}
+
+/// What one pass over the partitions found, by increasing precedence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Nothing,
+    Pending,
+    Complete,
+}
+
+impl Fetch {
+    async fn acquire_or_wait(&self, context: &Context, deadline: Instant, results: &mut Results) {
+        let (waiter, delayed) = (Waiter::default(), &context.node.broker().share_partitions.metrics.parked);
+        let lists = self.sources.iter().flat_map(|(_, it)| [&it.led.waiters, it.led.partition.waiters()]);
+        let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
+        let (mut now, _parked) = (tasks::now(), delayed.hold());
+        let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
+        while self.session.is_at(self.epoch) {
+            let pass = if now >= deadline || self.has_min_bytes() { self.acquire(results) } else { Pass::Nothing };
+            let until = match pass {
+                Pass::Complete => return,
+                Pass::Pending => longer_deadline,
+                Pass::Nothing => deadline,
+            };
+            if now >= until {
+                return delayed.expire();
+            }
+            tasks::timeout_at(until, waiter.changed()).await;
+            // Skipping a long run of aborted batches wakes the fetch again and again.
+            tokio::task::coop::consume_budget().await;
+            now = tasks::now();
+        }
+    }
+
+    fn has_min_bytes(&self) -> bool {
+        let available = self.sources.iter().map(|(_, it)| u64::from(it.led.available_bytes(self.min_bytes)));
+        self.min_bytes <= 1 || available.sum::<u64>() >= self.min_bytes.into()
+    }
+
+    fn acquire(&self, results: &mut Results) -> Pass {
+        let (mut limits, mut pass) = (self.limits, Pass::Nothing);
+        for (id, attachment) in &self.sources {
+            let result = match attachment.fetch(&self.session, &limits) {
+                Ok(Fetched::Nothing) => continue,
+                Ok(Fetched::Pending) => {
+                    pass = pass.max(Pass::Pending);
+                    continue;
+                }
+                Ok(Fetched::Records(delivery)) => {
+                    limits.max_records -= delivery.acquired.iter().map(|it| it.end - it.first).sum::<i64>();
+                    limits.max_bytes = limits.max_bytes.saturating_sub(delivery.slice.length);
+                    limits.at_least_one = false;
+                    Ok(Some(delivery))
+                }
+                Err(code) => Err(code),
+            };
+            results.insert(*id, result);
+            pass = Pass::Complete;
+            if limits.max_records <= 0 {
+                break;
+            }
+        }
+        pass
+    }
+}
+
+fn respond(
+    context: &Context,
+    session: &ShareSession,
+    results: Results,
+    mut failures: BTreeMap<PartitionId, Failure>,
+) -> Outcome<ShareFetchResponse> {
+    let (mut slices, mut hints) = (Slices::of(&context.node), LeaderHints::default());
+    let (broker, mut responses) = (context.node.broker(), Vec::<Response>::new());
+    for (id, result) in results {
+        let records = result.and_then(|delivery| {
+            let (slice, acquired) = delivery.map(|it| (it.slice, it.acquired)).unzip();
+            Ok((slices.records(slice)?, acquired.unwrap_or_default()))
+        });
+        let code = records.as_ref().err().copied().unwrap_or(ErrorCode::None);
+        let (records, acquired): (Records, Vec<_>) = records.unwrap_or_default();
+        if !code.is_none() {
+            broker.share_partitions.metrics.fetches.failed.add(1);
+        } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
+            topic.counts().bytes_out.add(records.len() as u64);
+        }
+        let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);
+        let (leader_id, leader_epoch) = hints.of(context, id, &[code, acknowledge_code]);
+        let acquired = acquired.into_iter().map(|it| AcquiredRecord {
+            first_offset: it.first,
+            last_offset: it.end - 1,
+            delivery_count: it.delivery_count,
+            ..Default::default()
+        });
+        let partition = Partition {
+            partition_index: id.1,
+            error_code: code.code(),
+            acknowledge_error_code: acknowledge_code.code(),
+            acknowledge_error_message,
+            current_leader: CurrentLeader { leader_id, leader_epoch, ..Default::default() },
+            records: Some(records),
+            acquired_records: acquired.collect(),
+            ..Default::default()
+        };
+        match responses.last_mut().filter(|topic| topic.topic_id == id.0) {
+            Some(topic) => topic.partitions.push(partition),
+            None => responses.push(Response { topic_id: id.0, partitions: vec![partition], ..Default::default() }),
+        }
+    }
+    let endpoint = |(node_id, host, port, rack)| NodeEndpoint { node_id, host, port, rack, ..Default::default() };
+    let response = ShareFetchResponse {
+        acquisition_lock_timeout_ms: session.lock_ms(),
+        responses,
+        node_endpoints: hints.endpoints(context).map(endpoint).collect(),
+        ..Default::default()
+    };
+    Outcome::RespondWith(response, slices.deferred)
+}

@@ -1,0 +1,279 @@
+//! Writes dead letters (KIP-1191). A record is archived only after the dead-letter topic has acknowledged its letter
+//! with `acks=all`. Until then it stays in flight, and the write is retried.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use batch::{BatchBuilder, BatchError, BatchView, Codec, Compression, DecompressionLimit, Record, Records};
+use bytes::Bytes;
+use config::TopicOptions;
+use metadata::controller::{CreateTopics, NewTopic};
+use metadata::{Answer, Command, ConfigResource};
+use observe::Seldom;
+use shares::partition::DeadLetter;
+use types::{ErrorCode, NodeId, Offset, Str, Uuid};
+use wire::produce_request::{PartitionData, TopicData};
+use wire::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest, create_topics_request};
+
+use super::{LedPartition, ShareParts, scan};
+use crate::controller_link::Routed;
+use crate::live_config::{LiveConfig, set_for};
+use crate::partition::{Isolation, Partition, Precedence, ProduceFrom, Unacknowledged};
+use crate::tasks;
+
+/// The limits of one batch of dead letters. Its first letter may be larger.
+const MAX_LETTERS: usize = 1_000;
+const MAX_BATCH_BYTES: usize = 256 * 1024;
+/// Limits the memory for decoding a record that is copied.
+const MAX_HEADERS: i32 = 500_000;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Marks a letter whose record should be copied, but was deleted or compacted away.
+const MISSING_HEADER: &str = "vltava.dlq.missing";
+const NEW_TOPIC_CONFIGS: [(&str, &str); 2] =
+    [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "LogAppendTime")];
+
+#[derive(Debug, thiserror::Error)]
+enum DeadLetterError {
+    #[error("the name must start with `{0}` (errors.deadletterqueue.topic.name.prefix), and not with `__`")]
+    Name(String),
+    #[error("the topic does not exist; create it, or set errors.deadletterqueue.auto.create.topics.enable=true")]
+    NoTopic,
+    #[error("creating the topic failed with {0}; create it with errors.deadletterqueue.group.enable=true")]
+    Create(ErrorCode),
+    #[error("set errors.deadletterqueue.group.enable=true on the topic")]
+    NotEnabled,
+    #[error("reading the record failed with {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
+    Read(ErrorCode),
+    #[error("the record cannot be copied: {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
+    Batch(#[from] BatchError),
+    #[error("the write failed with {0}; check the topic's leader, ISR, max.message.bytes, cleanup.policy and ACLs")]
+    Produce(ErrorCode),
+}
+
+/// A partition of the dead-letter topic.
+struct Target {
+    topic_id: Uuid,
+    partition: i32,
+    leader: NodeId,
+    max_bytes: usize,
+}
+
+impl LedPartition {
+    pub(super) async fn write_dead_letters(&self) -> Infallible {
+        let mut backoff = MIN_BACKOFF;
+        loop {
+            let due: Option<Vec<_>> =
+                self.state.lock().machine.as_ref().map(|it| it.dead_letters().take(MAX_LETTERS).collect());
+            let Some(due) = due.filter(|due| !due.is_empty()) else {
+                self.archiver.notified().await;
+                continue;
+            };
+            let config = self.state.lock().config.clone();
+            let written = Box::pin(self.write_batch(&config.dead_letter_topic, config.copies_records, &due)).await;
+            self.shares.metrics.count_dead_letters(&self.key.group, written.as_ref().ok().copied());
+            match written {
+                Ok(count) => {
+                    self.change(|machine, _| machine.archive(&due[..count]));
+                    backoff = MIN_BACKOFF;
+                }
+                Err(error) => {
+                    self.report_failure(&config.dead_letter_topic, due[0].offset, &error);
+                    tasks::sleep(backoff).await;
+                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                }
+            }
+        }
+    }
+
+    fn report_failure(&self, topic: &str, offset: Offset, error: &DeadLetterError) {
+        static LINE: Seldom = Seldom::new();
+        LINE.say(self.shares.parts.clock.monotonic(), |left_out| {
+            tracing::warn!(
+                group = %self.key.group, partition = %self.partition, offset, topic, %error, left_out,
+                "cannot write a dead letter; keeping the record and retrying"
+            );
+        });
+        // This ends the retries if the group was deleted.
+        self.state.lock().reads_requested += 1;
+        self.writer.notify_one();
+    }
+
+    /// Writes the first of these letters, and returns their number.
+    async fn write_batch(&self, topic: &Str, copies: bool, due: &[DeadLetter]) -> Result<usize, DeadLetterError> {
+        let parts = &self.shares.parts;
+        if parts.target(topic, self.key.partition)?.is_none() {
+            let created = tasks::timeout(TIMEOUT, parts.create_topic(topic)).await;
+            created.unwrap_or(Err(ErrorCode::RequestTimedOut)).map_err(DeadLetterError::Create)?;
+        }
+        let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
+        let _permit = self.shares.dead_letter_writes.acquire().await;
+        let build = || self.build(due, copies, target.max_bytes);
+        // Copying reads the disk and decompresses.
+        let (batch, count) = if copies { tasks::block_in_place(|| parts.work.in_turn(build)) } else { build() }?;
+        let produced = match target.leader == parts.settings.node_id() {
+            true => parts.append(&target, &batch).await,
+            false => parts.send(topic, &target, batch).await,
+        };
+        produced.map(|()| count).map_err(DeadLetterError::Produce)
+    }
+
+    fn build(&self, due: &[DeadLetter], copies: bool, max_bytes: usize) -> Result<(Bytes, usize), DeadLetterError> {
+        let (mut builder, now_ms) = (BatchBuilder::new(0), self.shares.parts.clock.now_ms());
+        let mut originals = Originals { partition: &self.partition, batch: None };
+        let number = self.key.partition.to_string();
+        for letter in due {
+            let record = match copies.then(|| originals.find(letter.offset)).transpose() {
+                Err(_) if !builder.is_empty() => break,
+                found => found?.flatten(),
+            };
+            let (offset, count) = (letter.offset.to_string(), letter.delivery_count.to_string());
+            let headers = [
+                ("__dlq.errors.topic", self.partition.topic_name()),
+                ("__dlq.errors.partition", number.as_str()),
+                ("__dlq.errors.offset", offset.as_str()),
+                ("__dlq.errors.group", self.key.group.as_str()),
+                ("__dlq.errors.delivery.count", count.as_str()),
+                ("__dlq.errors.message", letter.cause.message()),
+            ];
+            let missing = (copies && record.is_none()).then_some((MISSING_HEADER, "true"));
+            let headers =
+                headers.into_iter().chain(missing).map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+            let (key, value) = record.as_ref().map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
+            let size = builder.size() + builder.size_of_record(now_ms, key, value, headers.clone());
+            if size > max_bytes.min(MAX_BATCH_BYTES) && !builder.is_empty() {
+                break;
+            }
+            builder.append_record(now_ms, key, value, headers);
+        }
+        // The record may have fitted into its own topic only because it was compressed.
+        let codec = if builder.size() > max_bytes { Codec::Zstd } else { Codec::None };
+        let count = builder.count() as usize;
+        Ok((builder.compression(Compression::new(codec)).build()?, count))
+    }
+}
+
+/// Finds records by ascending offsets.
+struct Originals<'p> {
+    partition: &'p Partition,
+    /// The offset after the last batch that was read, and its remaining records.
+    batch: Option<(Offset, std::iter::Peekable<Records>)>,
+}
+
+impl Originals<'_> {
+    fn find(&mut self, offset: Offset) -> Result<Option<Record>, DeadLetterError> {
+        if self.batch.as_ref().is_none_or(|(end, _)| offset >= *end) {
+            if !(self.partition.log_start()..self.partition.log_end()).contains(&offset) {
+                return Ok(None);
+            }
+            let read =
+                scan::read(self.partition, offset, 1, true, Isolation::Uncommitted).map_err(DeadLetterError::Read)?;
+            if offset >= read.high_watermark {
+                // A new leader's high watermark can lag.
+                return Err(DeadLetterError::Read(ErrorCode::OffsetNotAvailable));
+            }
+            let Some(slice) = read.slice else { return Ok(None) };
+            let bytes = slice.read().map_err(|_| DeadLetterError::Read(ErrorCode::KafkaStorageError))?;
+            BatchView::parse_stored(&bytes)?.check_crc()?;
+            let records = Records::with_limit(&bytes, DecompressionLimit::for_stored(bytes.len()))?;
+            self.batch = Some((records.header().next_offset(), records.limit_headers(MAX_HEADERS).peekable()));
+        }
+        let Some((_, records)) = &mut self.batch else { return Ok(None) };
+        while records.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < offset)).is_some() {}
+        Ok(records.next_if(|it| !it.as_ref().is_ok_and(|it| it.offset > offset)).transpose()?)
+    }
+}
+
+fn check(code: ErrorCode) -> Result<(), ErrorCode> {
+    if code.is_none() { Ok(()) } else { Err(code) }
+}
+
+impl ShareParts {
+    /// Where the letters of a partition with this number go. `None` if the topic must be created first.
+    fn target(&self, name: &Str, source: i32) -> Result<Option<Target>, DeadLetterError> {
+        let image = self.cluster.image();
+        let live = LiveConfig::of(&image, self.settings.node_id());
+        let layers = live.layers(&self.settings);
+        let prefix = layers.value("errors.deadletterqueue.topic.name.prefix").unwrap_or_default();
+        if name.starts_with("__") || !name.starts_with(prefix.trim()) {
+            return Err(DeadLetterError::Name(prefix));
+        }
+        let Some(topic) = image.topic(name) else {
+            let creates = layers.value("errors.deadletterqueue.auto.create.topics.enable").unwrap_or_default();
+            return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
+        };
+        let options = TopicOptions::resolve(&set_for(&image, &ConfigResource::topic(name)), |key| layers.value(key));
+        if !options.errors_deadletterqueue_group_enable {
+            return Err(DeadLetterError::NotEnabled);
+        }
+        let partition = source % topic.partitions.len().max(1) as i32;
+        let leader = topic.partitions.get(&partition).map_or(types::NO_NODE, |it| it.leader);
+        Ok(Some(Target { topic_id: topic.id, partition, leader, max_bytes: options.max_message_bytes as usize }))
+    }
+
+    /// Creates the topic with the broker's own principal, and waits until this broker's metadata has it.
+    async fn create_topic(&self, name: &Str) -> Result<(), ErrorCode> {
+        let configs = NEW_TOPIC_CONFIGS.map(|(key, value)| (Str::from_static(key), Some(Str::from_static(value))));
+        let own = |key: &str| self.settings.explicit(key).map_or(-1, |_| self.settings.get_int(key));
+        let (num_partitions, replication_factor) = (own("num.partitions"), own("default.replication.factor") as i16);
+        let config = |(name, value)| create_topics_request::Config { name, value, ..Default::default() };
+        let topic = create_topics_request::Topic {
+            name: name.clone(),
+            num_partitions,
+            replication_factor,
+            configs: configs.clone().map(config).into(),
+            ..Default::default()
+        };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
+        let code_of = |it: &CreateTopicsResponse| it.topics.first().map(|it| ErrorCode::from_code(it.error_code));
+        let is_not_controller = |it: &CreateTopicsResponse| code_of(it) == Some(ErrorCode::NotController);
+        let code = match self.controller.send(&request, is_not_controller).await? {
+            Routed::Response(response) => code_of(&response),
+            Routed::Here => {
+                let (name, assignments, configs) = (name.clone(), Vec::new(), configs.into());
+                let topics = vec![NewTopic { name, num_partitions, replication_factor, assignments, configs }];
+                let seed = u128::from_le_bytes(self.random.next_16());
+                let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, seed });
+                match self.controller.ask_here(command, None).await?.0 {
+                    Answer::CreateTopics(mut results) => results.pop().and_then(|it| it.result.err()).map(|it| it.code),
+                    _ => Some(ErrorCode::UnknownServerError),
+                }
+            }
+        };
+        code.filter(|code| *code != ErrorCode::TopicAlreadyExists).map_or(Ok(()), check)?;
+        self.cluster.wait_for(|image| image.topic(name).is_some()).await;
+        Ok(())
+    }
+
+    async fn append(&self, target: &Target, batch: &Bytes) -> Result<(), ErrorCode> {
+        let topic = self.partitions.topic_by_id(target.topic_id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let partition = topic.partition(target.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
+        let queued = partition.queue(batch, &from, &self.work, None).map_err(|error| error.code())?;
+        partition.write_queued(&Precedence::default());
+        let appended = queued.written().map_err(|error| error.code())?;
+        topic.counts().messages_in.add(appended.records as u64);
+        topic.counts().bytes_in.add(batch.len() as u64);
+        let needs_disk = partition.log().needs_sync(from.now_ms);
+        let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
+        check(partition.acknowledged(records, tasks::now() + TIMEOUT).await)
+    }
+
+    async fn send(&self, name: &Str, target: &Target, batch: Bytes) -> Result<(), ErrorCode> {
+        let data = PartitionData { index: target.partition, records: Some(batch.into()), ..Default::default() };
+        let topic = TopicData {
+            name: name.clone(),
+            topic_id: target.topic_id,
+            partition_data: vec![data],
+            ..Default::default()
+        };
+        let timeout_ms = TIMEOUT.as_millis() as i32;
+        let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..Default::default() };
+        let response = self.brokers.ask(target.leader, &request).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
+        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        check(result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)))
+    }
+}

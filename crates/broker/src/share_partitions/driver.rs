@@ -1,0 +1,225 @@
+//! The task of a share partition: it loads and writes the state, runs the timers, and writes dead letters.
+//!
+//! One write is in flight at a time. All changes that are made meanwhile go into the next one.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::OffsetReset;
+use observe::Seldom;
+use shares::coordinator::ShareState;
+use shares::partition::{SharePartition, StateWrite};
+use types::{ErrorCode, Offset};
+
+use super::led::{LEASE, LedPartition};
+use crate::tasks;
+
+/// The pause after an error of the share coordinator.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// How long the offset reset waits for a new leader's high watermark. An older one only delivers more records.
+const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+/// Closes the share partition when its task ends.
+pub(super) struct Driver(pub(super) Arc<LedPartition>);
+
+impl Driver {
+    pub(super) async fn run(self) {
+        let led = &*self.0;
+        let code = tokio::select! {
+            biased;
+            code = led.follow_metadata() => code,
+            Err(code) = led.store() => code,
+            never = led.keep_time() => match never {},
+            never = led.write_dead_letters() => match never {},
+        };
+        led.state.lock().closed = Some(code);
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        let led = &self.0;
+        let mut state = led.state.lock();
+        let code = *state.closed.get_or_insert(ErrorCode::NotLeaderOrFollower);
+        state.machine = None;
+        drop(state);
+        led.progress.set((led.progress.get().0, Some(code)));
+        led.waiters.wake();
+        let mut all = led.shares.led.lock();
+        if all.get(&led.key).is_some_and(|it| Arc::ptr_eq(it, led)) {
+            all.remove(&led.key);
+        }
+    }
+}
+
+enum Job {
+    Write(StateWrite, Duration),
+    Read(u64),
+    Wait,
+    Unload,
+}
+
+impl LedPartition {
+    /// Applies changes of the group's settings. Returns when this broker no longer leads the partition.
+    async fn follow_metadata(&self) -> ErrorCode {
+        let cluster = &self.shares.parts.cluster;
+        loop {
+            let offset = cluster.published_offset();
+            if self.shares.parts.partitions.topic_by_id(self.key.topic_id).is_none() || !self.partition.is_leader() {
+                return ErrorCode::NotLeaderOrFollower;
+            }
+            self.change(|_, _| ());
+            cluster.reached(offset + 1).await;
+        }
+    }
+
+    async fn keep_time(&self) -> Infallible {
+        loop {
+            self.change(|machine, now| machine.expire(now));
+            let due = {
+                let mut state = self.state.lock();
+                state.timer_due = state.machine.as_ref().and_then(SharePartition::deadline).unwrap_or(Duration::MAX);
+                state.timer_due
+            };
+            let left = due.saturating_sub(self.shares.parts.clock.monotonic());
+            tasks::timeout(left.min(MAX_SLEEP), self.timer.notified()).await;
+        }
+    }
+
+    /// Loads the state and stores its changes. Returns the code with which the share partition is closed.
+    async fn store(&self) -> Result<Infallible, ErrorCode> {
+        let (state_epoch, mut start_offset) = Box::pin(self.load()).await?;
+        let mut has_read = true;
+        loop {
+            match self.next_job(has_read) {
+                Job::Write(write, began) => {
+                    (start_offset, has_read) = (write.start_offset, false);
+                    Box::pin(self.write(state_epoch, write)).await?;
+                    let is_awaited = {
+                        let mut state = self.state.lock();
+                        state.lease_end = began + LEASE;
+                        std::mem::take(&mut state.is_lease_awaited)
+                    };
+                    if is_awaited {
+                        self.waiters.wake();
+                    }
+                    self.progress.set((self.change(|machine, _| machine.complete_write()).unwrap_or(0), None));
+                }
+                Job::Read(number) => {
+                    let stored = Box::pin(self.read()).await?;
+                    if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
+                        return Err(ErrorCode::NotLeaderOrFollower);
+                    }
+                    (self.state.lock().reads_done, has_read) = (number, true);
+                    self.waiters.wake();
+                }
+                Job::Wait => self.writer.notified().await,
+                Job::Unload => return Err(ErrorCode::NotLeaderOrFollower),
+            }
+        }
+    }
+
+    /// Reads and writes alternate while both are due.
+    fn next_job(&self, has_read: bool) -> Job {
+        let state = &mut *self.state.lock();
+        let Some(machine) = &mut state.machine else { return Job::Unload };
+        if state.reads_done < state.reads_requested && !(has_read && machine.is_write_due()) {
+            return Job::Read(state.reads_requested);
+        }
+        if let Some(write) = machine.begin_write() {
+            return Job::Write(write, *state.write_began.insert(self.shares.parts.clock.monotonic()));
+        }
+        if state.attachments > 0 || !machine.is_idle() {
+            return Job::Wait;
+        }
+        // Under the same lock, so that no session attaches in between.
+        state.closed = Some(ErrorCode::NotLeaderOrFollower);
+        Job::Unload
+    }
+
+    /// Returns the state epoch and the stored start offset.
+    async fn load(&self) -> Result<(i32, Offset), ErrorCode> {
+        let (began, read) = (tasks::now(), self.state.lock().reads_requested);
+        let mut stored = self.read().await?;
+        if stored.start_offset < 0 {
+            // Stored before any delivery: another leader would choose a later offset, and skip records.
+            stored.start_offset = self.initial_offset().await?;
+            let write = StateWrite { start_offset: stored.start_offset, complete_count: 0, batches: Vec::new() };
+            self.write(stored.state_epoch, write).await?;
+        } else if self.leader_epoch > 0 {
+            tasks::sleep(LEASE).await;
+        }
+        if stored.start_offset > self.partition.log_end() {
+            tracing::warn!(
+                group = %self.key.group, partition = %self.partition, start_offset = stored.start_offset,
+                "the share group starts past the log end and skips the records up to there; reset its offsets"
+            );
+        }
+        let mut state = self.state.lock();
+        state.config.refresh(&self.shares.parts, &self.key.group);
+        state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
+        state.reads_done = read;
+        self.change_locked(&mut state, |_, _| ());
+        self.waiters.wake();
+        self.shares.metrics.count_load(tasks::now() - began);
+        Ok((stored.state_epoch, stored.start_offset))
+    }
+
+    /// Applies `share.auto.offset.reset`.
+    async fn initial_offset(&self) -> Result<Offset, ErrorCode> {
+        let (partition, parts, reset) = (&self.partition, &self.shares.parts, self.state.lock().config.reset);
+        let since = match reset {
+            OffsetReset::Earliest => return Ok(partition.log_start()),
+            OffsetReset::Latest => None,
+            OffsetReset::ByDuration(ms) => Some(parts.clock.now_ms().saturating_sub(ms).max(0)),
+        };
+        let is_known = || partition.knows_high_watermark().then_some(());
+        partition.wait_until(tasks::now() + HIGH_WATERMARK_TIMEOUT, is_known).await;
+        let latest = partition.high_watermark();
+        let Some(since) = since else { return Ok(latest) };
+        let found = tasks::block_in_place(|| partition.offset_for_timestamp(since, &parts.work))?;
+        Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
+    }
+
+    async fn read(&self) -> Result<ShareState, ErrorCode> {
+        loop {
+            match self.shares.parts.persister.read(&self.key, self.leader_epoch).await {
+                Ok(stored) => return Ok(stored),
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
+    async fn write(&self, state_epoch: i32, write: StateWrite) -> Result<(), ErrorCode> {
+        let StateWrite { start_offset, complete_count, batches } = write;
+        let state = ShareState { state_epoch, leader_epoch: self.leader_epoch, start_offset, complete_count, batches };
+        while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
+            self.before_retry(code).await?;
+        }
+        Ok(())
+    }
+
+    /// Pauses after an error of the share coordinator. Fails with the code for clients if a retry is useless.
+    async fn before_retry(&self, code: ErrorCode) -> Result<(), ErrorCode> {
+        if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        static LINE: Seldom = Seldom::new();
+        LINE.say(self.shares.parts.clock.monotonic(), |left_out| {
+            tracing::warn!(
+                group = %self.key.group, partition = %self.partition, %code, left_out,
+                "cannot read or write a share partition's state; check that the group subscribes to the topic and \
+                 that __share_group_state is available"
+            );
+        });
+        // Also before a final error, because clients retry that at once.
+        tasks::sleep(RETRY_BACKOFF).await;
+        match code {
+            _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
+            _ if self.state.lock().attachments == 0 => Err(ErrorCode::NotLeaderOrFollower),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Share consumers: sessions, locks, delays, dead letters, and changes of the leader.
+
+use runtime::Random;
+use shares::partition::AcknowledgeType::{self, Accept, Reject, Release, Renew};
+use types::{ErrorCode, NodeId, Offset, SHARE_GROUP_STATE, Uuid};
+use wire::{
+    AlterShareGroupOffsetsRequest, ShareFetchRequest, ShareFetchResponse, alter_share_group_offsets_request as reset,
+};
+
+use super::{A, B, C, FOREVER_MS, TOPIC, WAIT_MS, cluster, shape};
+use crate::simulation::clients::sharer::{self, DEAD_LETTERS, GROUP, GROUP_RESOURCE};
+use crate::simulation::clients::{admin, code};
+use crate::simulation::connection::Connection;
+use crate::simulation::script::Cut;
+use crate::simulation::shape::Shape;
+use crate::simulation::world::World;
+
+type Configs = &'static [(&'static str, &'static str)];
+
+const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+const TO_DEAD_LETTERS: (&str, &str) = ("errors.deadletterqueue.topic.name", DEAD_LETTERS);
+const COPY: (&str, &str) = ("errors.deadletterqueue.copy.record.enable", "true");
+const TOPIC_RESOURCE: i8 = 2;
+
+/// A cluster whose topic has the records `a` and `b`, and a share group that has not fetched yet.
+fn queue(settings: Configs, group: Configs) -> World {
+    let mut world = cluster(&Shape { settings: settings.to_vec(), ..shape(2) }, &[A, B, C], &[]);
+    world.set_configs(GROUP_RESOURCE, GROUP, group);
+    let mut client = world.client("admin");
+    world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
+    world.write(A, "a");
+    world.write(A, "b");
+    world
+}
+
+impl World {
+    fn set_configs(&mut self, resource_type: i8, name: &'static str, configs: Configs) {
+        let mut client = self.client("admin");
+        self.complete(async move { sharer::configure(&mut client, resource_type, name, configs).await });
+        self.settle();
+    }
+
+    /// The given fields of each dead letter, after the longest pause between two attempts.
+    fn dead_letters(&mut self, fields: &[&str]) -> Vec<String> {
+        self.run_for(6_000);
+        let mut client = self.client("reader");
+        let letters = self.complete(async move { sharer::dead_letters(&mut client).await });
+        let line = |letter: std::collections::BTreeMap<String, String>| {
+            let value = |field: &&str| letter.iter().find(|it| it.0.ends_with(*field)).map_or("-", |it| it.1.as_str());
+            fields.iter().map(value).collect::<Vec<_>>().join(" ")
+        };
+        letters.into_iter().map(line).collect()
+    }
+
+    fn share_bytes(&self, broker: NodeId) -> usize {
+        self.machine(broker).node().unwrap().broker().share_partitions.bytes()
+    }
+}
+
+struct Member {
+    id: &'static str,
+    broker: NodeId,
+    connection: Option<Connection>,
+    epoch: i32,
+    max_wait_ms: i32,
+}
+
+impl Member {
+    fn new(id: &'static str, broker: NodeId) -> Member {
+        Member { id, broker, connection: None, epoch: 0, max_wait_ms: 0 }
+    }
+
+    fn send(
+        &mut self,
+        world: &mut World,
+        acknowledged: &[(Offset, AcknowledgeType)],
+        change: impl FnOnce(&mut ShareFetchRequest),
+    ) -> ShareFetchResponse {
+        let topic_id = world.machine(1).node().unwrap().cluster.image().topic_id(TOPIC).unwrap();
+        let mut request = sharer::share_fetch(self.id, (topic_id, 0), acknowledged);
+        (request.share_session_epoch, request.max_wait_ms) = (self.epoch, self.max_wait_ms);
+        change(&mut request);
+        let (connection, network, broker) = (self.connection.take(), world.network.clone(), self.broker);
+        let (response, connection) = world.complete(async move {
+            let mut connection =
+                connection.or_else(|| Connection::open(&network, broker, "", Random::seeded(1))).unwrap();
+            (connection.ask(2, &request).await.unwrap(), connection)
+        });
+        self.connection = Some(connection);
+        self.epoch += i32::from(response.error_code == 0);
+        response
+    }
+
+    /// The response as text: its errors, then its ranges as `first-last#count`.
+    fn fetch_with(
+        &mut self,
+        world: &mut World,
+        acknowledged: &[(Offset, AcknowledgeType)],
+        change: impl FnOnce(&mut ShareFetchRequest),
+    ) -> String {
+        let response = self.send(world, acknowledged, change);
+        let partitions = || response.responses.iter().flat_map(|topic| &topic.partitions);
+        let codes = partitions().flat_map(|it| [it.acknowledge_error_code, it.error_code]).chain([response.error_code]);
+        let ranges = partitions().flat_map(|it| &it.acquired_records);
+        let ranges = ranges.map(|it| format!("{}-{}#{}", it.first_offset, it.last_offset, it.delivery_count));
+        codes.filter(|it| *it != 0).map(|it| code(it).name().to_owned()).chain(ranges).collect::<Vec<_>>().join(" ")
+    }
+
+    fn fetch(&mut self, world: &mut World, acknowledged: &[(Offset, AcknowledgeType)]) -> String {
+        self.fetch_with(world, acknowledged, |_| {})
+    }
+}
+
+#[test]
+fn share_session_checks_epochs_and_releases_its_records_when_it_ends() {
+    let world = &mut queue(&[("group.share.max.share.sessions", "2"), ("group.share.max.size", "2")], &[EARLIEST]);
+    let [mut one, mut two, mut three] = ["one", "two", "three"].map(|id| Member::new(id, A));
+    assert_eq!(one.fetch_with(world, &[], |it| it.share_session_epoch = 1), "SHARE_SESSION_NOT_FOUND");
+    assert_eq!(one.fetch(world, &[(0, Accept)]), "INVALID_REQUEST");
+    assert_eq!(one.fetch(world, &[]), "0-1#1");
+    assert_eq!(one.fetch_with(world, &[], |it| it.share_session_epoch = 7), "INVALID_SHARE_SESSION_EPOCH");
+    assert_eq!(two.fetch(world, &[]), "");
+    assert_eq!(two.fetch(world, &[(0, Accept)]), "INVALID_RECORD_STATE");
+    assert_eq!(three.fetch(world, &[]), "SHARE_SESSION_LIMIT_REACHED");
+    drop(one);
+    two.max_wait_ms = 1_000;
+    assert_eq!(two.fetch(world, &[]), "0-1#2");
+    two.epoch = 0;
+    assert_eq!(two.fetch(world, &[]), "");
+    assert_eq!(two.fetch_with(world, &[(0, Accept)], |it| it.share_session_epoch = -1), "");
+    world.wait_for("an unused share partition stays loaded", WAIT_MS, |world| world.share_bytes(A) == 0);
+    assert_eq!(three.fetch(world, &[]), "1-1#3");
+}
+
+#[test]
+fn share_sessions_stay_within_their_memory() {
+    let world = &mut queue(&[("vltava.share.memory.bytes", "1048576")], &[EARLIEST]);
+    let mut member = Member::new("one", A);
+    let many = |request: &mut ShareFetchRequest| {
+        let partition =
+            |partition_index| wire::share_fetch_request::Partition { partition_index, ..Default::default() };
+        request.topics[0].partitions = (0..4_000).map(partition).collect();
+    };
+    assert_eq!(member.fetch_with(world, &[], many), "SHARE_SESSION_LIMIT_REACHED");
+    assert_eq!(world.share_bytes(A), 0);
+    assert_eq!(member.fetch_with(world, &[], |it| it.topics[0].topic_id = Uuid::ZERO), "UNKNOWN_TOPIC_ID");
+    assert_eq!(member.fetch_with(world, &[], |it| it.max_bytes = 1), "UNKNOWN_TOPIC_ID 0-0#1");
+}
+
+#[test]
+fn share_lock_lasts_while_it_is_renewed() {
+    let world = &mut queue(&[], &[EARLIEST, ("share.record.lock.duration.ms", "6000")]);
+    let (mut one, mut two) = (Member::new("one", A), Member { max_wait_ms: 7_000, ..Member::new("two", A) });
+    assert_eq!(one.send(world, &[], |_| {}).acquisition_lock_timeout_ms, 6_000);
+    world.run_for(4_000);
+    assert_eq!(one.fetch(world, &[(1, Renew)]), "INVALID_REQUEST");
+    let renews = |it: &mut ShareFetchRequest| (it.is_renew_ack, it.max_bytes, it.max_records) = (true, 0, 0);
+    assert_eq!(one.fetch_with(world, &[(1, Renew)], renews), "");
+    assert_eq!(two.fetch(world, &[]), "0-0#2");
+    assert_eq!(one.fetch(world, &[(0, Accept), (1, Accept)]), "INVALID_RECORD_STATE");
+    assert_eq!(one.fetch(world, &[(1, Accept)]), "");
+}
+
+#[test]
+fn share_fetch_waits_for_the_delay_the_backoff_and_min_bytes() {
+    let configs = &[EARLIEST, ("vltava.share.delivery.delay.ms", "60000"), ("vltava.share.retry.backoff.ms", "2000")];
+    let world = &mut queue(&[], configs);
+    let mut member = Member { max_wait_ms: 7_000, ..Member::new("one", A) };
+    // The records have the time at which the simulation began.
+    while member.fetch(world, &[]).is_empty() && world.clock.monotonic().as_secs() < 70 {}
+    assert_eq!(world.clock.monotonic().as_secs(), 60);
+    for (offset, min_bytes, expected, seconds) in [(0, 1, "0-0#2", 2), (0, 1, "0-0#3", 4), (1, 9_999, "1-1#2", 7)] {
+        let before = world.clock.monotonic();
+        assert_eq!(member.fetch_with(world, &[(offset, Release)], |it| it.min_bytes = min_bytes), expected);
+        assert_eq!((world.clock.monotonic() - before).as_secs(), seconds);
+    }
+}
+
+#[test]
+fn share_group_keeps_its_first_start_offset_when_the_leader_fails() {
+    let world = &mut queue(&[], &[("share.auto.offset.reset", "latest")]);
+    assert_eq!(Member::new("one", A).fetch(world, &[]), "");
+    let response = Member::new("one", B).send(world, &[], |_| {});
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(code(partition.error_code), ErrorCode::NotLeaderOrFollower);
+    assert_eq!((partition.current_leader.leader_id, response.node_endpoints[0].node_id), (A, A));
+    world.write(A, "c");
+    world.end_process(A);
+    world.await_leader(B);
+    assert_eq!(Member { max_wait_ms: 1_000, ..Member::new("two", B) }.fetch(world, &[]), "2-2#1");
+}
+
+#[test]
+fn share_group_starts_by_duration() {
+    let old: Configs = &[("share.auto.offset.reset", "by_duration:PT1H")];
+    let recent: Configs = &[("share.auto.offset.reset", "by_duration:PT0.001S")];
+    for (configs, expected) in [(old, "0-1#1"), (recent, "")] {
+        assert_eq!(Member::new("one", A).fetch(&mut queue(&[], configs), &[]), expected);
+    }
+}
+
+#[test]
+fn deposed_leader_does_not_deliver_what_a_share_group_has_accepted() {
+    let world = &mut queue(&[], &[EARLIEST]);
+    let (mut stale, mut member) = (Member::new("one", A), Member { max_wait_ms: 5_000, ..Member::new("two", B) });
+    assert_eq!(stale.fetch_with(world, &[], |it| it.max_records = 1), "0-0#1");
+    world.partition(A, Cut::Isolate, FOREVER_MS);
+    world.await_leader(B);
+    assert_eq!(member.fetch(world, &[]), "0-1#1");
+    assert_eq!(member.fetch(world, &[(0, Accept), (1, Accept)]), "");
+    assert!(world.replica(A).unwrap().is_leader());
+    assert_eq!(stale.fetch(world, &[]), "");
+}
+
+#[test]
+fn share_locks_survive_a_move_of_the_coordinator() {
+    let (world, mut member) = (&mut queue(&[], &[EARLIEST]), Member::new("one", A));
+    assert_eq!(member.fetch(world, &[]), "0-1#1");
+    for number in 0..2 {
+        let (mut client, place) = (world.client("admin"), (SHARE_GROUP_STATE.to_owned(), number));
+        assert!(world.complete(async move { admin::reassign(&mut client, &place, vec![C, B, A]).await }));
+    }
+    let mut client = world.client("admin");
+    world.complete(async move { admin::elect_preferred_leaders(&mut client).await });
+    world.settle();
+    world.end_process(C);
+    assert_eq!(member.fetch(world, &[(0, Accept), (1, Release)]), "1-1#2");
+}
+
+#[test]
+fn share_offset_reset_takes_effect_beside_an_old_session() {
+    let (world, mut old) = (&mut queue(&[], &[EARLIEST]), Member::new("one", A));
+    old.fetch(world, &[]);
+    assert_eq!(old.fetch(world, &[(0, Accept), (1, Accept)]), "");
+    let partitions = vec![reset::Partition { start_offset: 1, ..Default::default() }];
+    let topics = vec![reset::Topic { topic_name: TOPIC.into(), partitions, ..Default::default() }];
+    let request = AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    let mut client = world.client("admin");
+    assert_eq!(world.complete(async move { client.ask(0, &request).await }).unwrap().error_code, 0);
+    let mut new = Member::new("two", A);
+    assert_eq!([new.fetch(world, &[]), new.fetch(world, &[])], ["NOT_LEADER_OR_FOLLOWER", "1-1#1"]);
+}
+
+#[test]
+fn share_group_keeps_a_record_until_its_dead_letter_is_written() {
+    let world = &mut queue(&[], &[EARLIEST, TO_DEAD_LETTERS, COPY, ("share.delivery.count.limit", "2")]);
+    let mut member = Member::new("one", A);
+    member.fetch(world, &[]);
+    assert_eq!(member.fetch(world, &[(0, Reject), (1, Release)]), "1-1#2");
+    assert_eq!(member.fetch(world, &[(1, Release)]), "");
+    let mut client = world.client("admin");
+    world.complete(async move { admin::create(&mut client, DEAD_LETTERS, 1, &[]).await });
+    assert_eq!(world.dead_letters(&[]), [""; 0]);
+    let too_small = &[("errors.deadletterqueue.group.enable", "true"), ("max.message.bytes", "100")];
+    world.set_configs(TOPIC_RESOURCE, DEAD_LETTERS, too_small);
+    world.stop(A);
+    world.restart(A);
+    assert_eq!(Member::new("two", world.registration().leader).fetch(world, &[]), "");
+    assert_eq!(world.dead_letters(&[]), [""; 0]);
+    world.set_configs(TOPIC_RESOURCE, DEAD_LETTERS, &[("max.message.bytes", "400")]);
+    assert_eq!(
+        world.dead_letters(&["value", "topic", "partition", "offset", "group", "delivery.count", "message"]),
+        ["a t 0 0 queue 1 Offset rejected by client.", "b t 0 1 queue 2 Offset delivery count exceeded the threshold."]
+    );
+    assert_eq!([A, B, C].map(|broker| world.share_bytes(broker)), [0; 3]);
+}
+
+#[test]
+fn share_group_creates_its_dead_letter_topic_and_marks_deleted_records() {
+    let settings = &[("errors.deadletterqueue.auto.create.topics.enable", "true")];
+    let (world, mut member) = (&mut queue(settings, &[EARLIEST, TO_DEAD_LETTERS]), Member::new("one", A));
+    member.fetch(world, &[]);
+    member.fetch(world, &[(0, Reject)]);
+    assert_eq!(world.dead_letters(&["offset", "value", "missing"]), ["0  -"]);
+    world.set_configs(GROUP_RESOURCE, GROUP, &[COPY]);
+    world.write(A, "c");
+    world.write(A, "d");
+    world.replica(A).unwrap().delete_records(3).unwrap();
+    assert_eq!(member.fetch(world, &[(1, Reject)]), "3-3#1");
+    member.fetch(world, &[(3, Reject)]);
+    assert_eq!(world.dead_letters(&["offset", "value", "missing"]), ["0  -", "1  true", "3 d -"]);
+}

@@ -1,0 +1,168 @@
+//! The in-flight offsets of a share partition, as adjacent ranges of equal state.
+
+use std::time::Duration;
+
+use types::Offset;
+
+use super::{Cause, Owner};
+use crate::{DeliveryState, StateBatch};
+
+/// The capacity that an empty list may keep.
+const KEPT_RANGES: usize = 16;
+
+/// A [`DeliveryState`] with the details that are only in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Available,
+    BackingOff { until: Duration },
+    Acquired { owner: Owner, until: Duration },
+    Acknowledged,
+    Archiving(Cause),
+    Archived,
+}
+
+impl State {
+    fn kind(self) -> DeliveryState {
+        match self {
+            State::Available | State::BackingOff { .. } => DeliveryState::Available,
+            State::Acquired { .. } => DeliveryState::Acquired,
+            State::Acknowledged => DeliveryState::Acknowledged,
+            State::Archiving(_) => DeliveryState::Archiving,
+            State::Archived => DeliveryState::Archived,
+        }
+    }
+
+    pub(super) fn is_final(self) -> bool {
+        self.kind().is_final()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Range {
+    pub(super) first: Offset,
+    /// The offset after the last one.
+    pub(super) end: Offset,
+    pub(super) state: State,
+    /// The delivery count.
+    pub(super) count: i16,
+    /// The length of the range in which these records were first delivered or loaded.
+    pub(super) original_len: i64,
+    /// The number of the write that has the last stored change.
+    pub(super) write: u64,
+}
+
+impl Range {
+    pub(super) fn len(&self) -> i64 {
+        self.end - self.first
+    }
+
+    pub(super) fn is_locked_by(&self, member: Owner) -> bool {
+        matches!(self.state, State::Acquired { owner, .. } if owner == member)
+    }
+
+    pub(super) fn batch(&self) -> StateBatch {
+        let state = self.state.kind();
+        StateBatch { first_offset: self.first, last_offset: self.end - 1, state, delivery_count: self.count }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Ranges {
+    list: Vec<Range>,
+    end: Offset,
+    /// The number of the last write that was begun.
+    pub(super) begun: u64,
+    /// Something has changed since then.
+    pub(super) is_changed: bool,
+}
+
+impl Ranges {
+    pub(super) fn new(start: Offset) -> Ranges {
+        Ranges { list: Vec::new(), end: start, begun: 0, is_changed: false }
+    }
+
+    pub(super) fn start(&self) -> Offset {
+        self.list.first().map_or(self.end, |range| range.first)
+    }
+
+    /// The first offset that has no state yet.
+    pub(super) fn end(&self) -> Offset {
+        self.end
+    }
+
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, Range> {
+        self.list.iter()
+    }
+
+    /// The ranges that overlap these offsets.
+    pub(super) fn overlapping(&self, first: Offset, end: Offset) -> impl Iterator<Item = &Range> {
+        let index = self.list.partition_point(|range| range.end <= first);
+        self.list[index..].iter().take_while(move |range| range.first.max(first) < end)
+    }
+
+    /// The number of offsets in these states.
+    pub(super) fn count(&self, test: impl Fn(State) -> bool) -> i64 {
+        self.iter().filter(|range| test(range.state)).map(Range::len).sum()
+    }
+
+    /// Adds a range for the offsets before `end` that have none.
+    pub(super) fn extend_to(&mut self, end: Offset, state: State, count: i16) {
+        if end > self.end {
+            self.list.push(Range { first: self.end, end, state, count, original_len: end - self.end, write: 0 });
+            self.end = end;
+        }
+    }
+
+    /// Adds the offsets before `end` to the last range.
+    pub(super) fn grow_last(&mut self, end: Offset) {
+        if let Some(last) = self.list.last_mut() {
+            (last.end, last.original_len, self.end) = (end, end - last.first, end);
+        }
+    }
+
+    /// Makes a range begin at the offset, if one contains it. Returns the index of the first range from there on.
+    fn split(&mut self, offset: Offset) -> usize {
+        let index = self.list.partition_point(|range| range.end <= offset);
+        let Some(range) = self.list.get_mut(index).filter(|range| range.first < offset) else { return index };
+        let rest = Range { first: offset, ..*range };
+        range.end = offset;
+        self.list.insert(index + 1, rest);
+        index + 1
+    }
+
+    /// Moves the offsets to the states that `next` returns. [`Ranges::compact`] must follow.
+    pub(super) fn change(&mut self, first: Offset, end: Offset, mut next: impl FnMut(&Range) -> Option<State>) {
+        let indexes = self.split(first)..self.split(end);
+        for range in &mut self.list[indexes] {
+            let Some(state) = next(range) else { continue };
+            match state.kind() {
+                kind if kind == range.state.kind() => {}
+                DeliveryState::Acquired => range.count += 1,
+                _ => (range.write, self.is_changed) = (self.begun + 1, true),
+            }
+            range.state = state;
+        }
+    }
+
+    pub(super) fn change_all(&mut self, next: impl FnMut(&Range) -> Option<State>) {
+        self.change(self.start(), self.end, next);
+        self.compact();
+    }
+
+    /// Moves the start offset past the leading final ranges, and joins equal neighbors.
+    pub(super) fn compact(&mut self) {
+        let done = self.iter().take_while(|range| range.state.is_final()).count();
+        self.list.drain(..done);
+        self.list.dedup_by(|next, range| {
+            let is_equal = (range.state, range.count) == (next.state, next.count)
+                && (range.state.is_final() || (range.original_len, range.write) == (next.original_len, next.write));
+            if is_equal {
+                (range.end, range.write) = (next.end, range.write.max(next.write));
+            }
+            is_equal
+        });
+        if self.list.capacity() > KEPT_RANGES + 4 * self.list.len() {
+            self.list.shrink_to(KEPT_RANGES + self.list.len());
+        }
+    }
+}
