@@ -1,0 +1,151 @@
+"""Vltava's commands for queues: the page docs/queues.md, `consume --share`, `groups`, and Kafka's share tools."""
+
+import json
+import os
+import random
+import re
+import subprocess
+from collections.abc import Callable
+from typing import Any
+
+import compare
+from brokers import INTEROP, KAFKA_LIBS, Cluster
+from servers import TIMEOUT_SECONDS, VLTAVA, wait_for
+from topics import expect
+
+from deliveries import SEED
+from workers import Queue, Worker
+
+
+def check_page(nodes: Cluster, report: Callable[[str], None]) -> None:
+    page = (INTEROP.parent / "docs/queues.md").read_text()
+    script = f'vltava() {{ "{VLTAVA}" "$@"; }}\n' + "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
+    environment = {"PATH": os.environ["PATH"], "HOME": str(nodes.folder), "VLTAVA_BOOTSTRAP_SERVER": nodes.bootstrap}
+    done = subprocess.run(["bash", "-e", "-c", script], env=environment, capture_output=True, text=True, check=False,
+                          timeout=TIMEOUT_SECONDS)
+    shown = re.findall(r"```text\n(.*?)```", page, re.DOTALL)
+    expect(done.returncode == 0 and all(block in done.stdout for block in shown), done.stdout + done.stderr)
+    report("the commands of docs/queues.md print what it shows")
+
+
+def reject(queue: Queue, count: int) -> None:
+    before = len(queue.records("dlq."))
+    queue.run(f"consume {queue.name} --share --group {queue.name} --follow --count {count} --ack reject")
+    wait_for("the dead letters", lambda: len(queue.records("dlq.")) == before + count)
+
+
+def contents(records: list[Any]) -> list[str]:
+    return sorted(json.dumps([it["partition"], it["key"], it["value"], it["headers"]]) for it in records)
+
+
+def redrive(queue: Queue, flags: str, expected: int, error: str = "") -> None:
+    result = json.loads(queue.run(f"groups redrive {queue.name} --json {flags}", error))
+    expect(result["records"] == expected, f"redrive {flags} of {queue.name}: {result}")
+
+
+def check_redrive(nodes: Cluster, report: Callable[[str], None]) -> None:
+    chance, count = random.Random(SEED), 620
+
+    def field() -> bytes | None:
+        return chance.choice([None, b"", chance.randbytes(chance.randrange(1, 300))])
+
+    for copies in (False, True):
+        queue = Queue(nodes, f"redrive-{copies}", 3, copies)
+        producer = queue.producer({"compression.type": "zstd", "batch.num.messages": 40})
+        for _ in range(count):
+            headers = [(name, field()) for name in chance.choices(["a", "é", "__dlq.errors.offset"], k=3)]
+            producer.produce(queue.name, field(), field(), chance.randrange(3), headers=headers[chance.randrange(4):])
+        producer.flush(TIMEOUT_SECONDS)
+        originals = queue.records()
+        reject(queue, count)
+        queue.run(f"produce dlq.{queue.name}", text="not a dead letter\n")
+        for flags, expected in [("", count), ("--execute -n 7", 7), ("--execute", count - 7), ("--execute", 0)]:
+            redrive(queue, flags, expected)
+        expect(contents(queue.records()) == contents(originals * 2), "redrive has changed or lost records")
+        check_failed_redrive(Queue(nodes, f"missing-{copies}", 1, copies), copies)
+    report("redrive restores generated records once, and stops at those that it cannot restore")
+
+
+def check_failed_redrive(queue: Queue, copies: bool) -> None:
+    alter = f"configs alter --topic {queue.name}"
+    queue.run(f"produce {queue.name}", text=f"{'a' * 2000}\nb\nc\n")
+    reject(queue, 3)
+    queue.run(f"{alter} --set max.message.bytes=1000")
+    redrive(queue, "--execute -n 1", 0, "stopped at offset 0")
+    queue.run(f"{alter} --delete max.message.bytes --set cleanup.policy=compact")
+    redrive(queue, "--execute", 0, "--allow-compacted")
+    queue.run(f"{alter} --delete cleanup.policy")
+    redrive(queue, "--execute -n 1", 1)
+    queue.run(f"kafka-topics --delete --topic {queue.name}")
+    queue.run(f"topics create {queue.name}")
+    redrive(queue, "--execute", 0, "was deleted")
+    queue.run(f"produce {queue.name}", text="x\ny\n")
+    redrive(queue, "--execute", 0, "differs" if copies else "is newer")
+    redrive(queue, "--execute --use-copies --skip-missing", 2 if copies else 0)
+    redrive(queue, "--execute", 0)
+    values = "".join(it["value"] for it in queue.records())
+    expect(values == ("xybc" if copies else "xy"), f"the recreated topic has {values}")
+
+
+def check_groups(nodes: Cluster, report: Callable[[str], None]) -> None:
+    queue, consume = Queue(nodes, "tasks"), "consume tasks --share --group new"
+    queue.run("produce tasks", text="a\nb\nc\n")
+    queue.run("groups reset-offsets new --share --topic tasks --to-offset 1 --execute")
+    queue.run(f"{consume} --count 1 --ack release")
+    records = [json.loads(line) for line in queue.run(f"{consume} --json").splitlines()]
+    expect([(it["value"], it["delivery_count"]) for it in records] == [("b", 2), ("c", 1)], str(records))
+    queue.run("groups reset-offsets new --all-topics --to-earliest --execute")
+    described = queue.run("groups describe new")
+    expect(described.split()[-6:] == ["tasks", "0", "0", "3", "3", "0"], described)
+    expect(queue.run(consume) == "a\nb\nc\n", "the reset had no effect")
+    queue.run(f"{consume} --from earliest", "share.auto.offset.reset")
+    queue.run("groups delete-offsets new tasks:0", "whole topics")
+    queue.run("groups delete-offsets new tasks")
+    expect("no offsets" in queue.run("groups describe new"), "the offsets were not deleted")
+    queue.run("groups delete new")
+    queue.run("consume tasks --group classic")
+    queue.run("consume tasks --share --group classic", "GROUP_ID_NOT_FOUND")
+    report("vltava groups describes, resets and deletes a share group")
+
+
+def check_tools(nodes: Cluster, report: Callable[[str], None]) -> None:
+    os.environ.update(BOOTSTRAP=nodes.bootstrap, KAFKA_LIBS=str(KAFKA_LIBS))
+    compare.CLASSES.update({
+        "kafka-share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+        "kafka-console-share-consumer": "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
+        "kafka-share-consumer-perf-test": "org.apache.kafka.tools.ShareConsumerPerformance",
+    })
+    queue, both = Queue(nodes, "tools"), compare.Comparison()
+
+    def groups(*lines: str) -> None:
+        for line in lines:
+            both.same("kafka-share-groups", *line.split(), hide=[*compare.WORDS, r"(?<=Error: )(?!Exec|Delet).*"])
+
+    try:
+        queue.run("produce tools", text="a\nb\nc\n")
+        both.write("offsets.csv", "tools,0,2\n")
+        reset, describe = "--reset-offsets --group {own}", "--describe --group {own}"
+        groups(f"{reset} --topic tools --to-earliest", f"{reset} --topic tools --to-offset 9 --dry-run",
+               f"{reset} --topic tools:0 --to-offset 1 --execute", describe,
+               f"{reset} --all-topics --to-current --export --dry-run", f"{reset} --from-file offsets.csv --execute")
+        for flags in (["--release"], ["--reject"]):
+            both.same("kafka-console-share-consumer", "--topic", "tools", "--group", "{own}", "--max-messages", "1",
+                      "--formatter-property", "print.delivery=true", *flags)
+        groups(f"{reset} --all-topics --to-datetime 2020-01-01T00:00:00.000 --execute")
+        both.same("kafka-share-consumer-perf-test", "--topic", "tools", "--group", "{own}", "--num-records", "3",
+                  "--show-consumer-stats", "--timeout", "60000", hide=[r"\d+-[-\d :]+|\d+\.\d+|\d+(?=\n)"])
+        with Worker(queue, "librdkafka"):
+            queue.wait_until_finished()
+            groups(*(f"--describe --group tools {view} {verbose}" for view in ("", "--members", "--state")
+                     for verbose in ("", "--verbose")))
+            groups("--list", "--list --state empty", "--delete --group tools --group none",
+                   "--reset-offsets --group tools --all-topics --to-latest --execute",
+                   "--delete-offsets --group tools --topic tools", "--describe --group none")
+            both.same("kafka-consumer-groups", "--describe", "--group", "tools", hide=compare.WORDS)
+        groups("--delete-offsets --group {own} --topic tools", describe, f"{describe} --members",
+               "--delete --group {own}")
+    finally:
+        both.java.process.kill()
+        both.java.process.wait()
+    expect(not both.failed, f"{both.failed} commands differ from Apache Kafka's tools")
+    report("the share tools print the same as Apache Kafka's")
