@@ -57,6 +57,8 @@ offsets.topic.replication.factor: {{ $replicas }}
 transaction.state.log.replication.factor: {{ $replicas }}
 min.insync.replicas: {{ $inSync }}
 transaction.state.log.min.isr: {{ $inSync }}
+share.coordinator.state.topic.replication.factor: {{ $replicas }}
+share.coordinator.state.topic.min.isr: {{ $inSync }}
 {{- if .Values.auth.enabled }}
 sasl.enabled.mechanisms: SCRAM-SHA-512
 super.users: User:admin

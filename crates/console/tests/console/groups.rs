@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use testkit::{Client, TestBroker, TestCluster, eventually};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, Producer,
-    ProducerConfig, ProducerRecord, TopicPartition,
+    ProducerConfig, ProducerRecord, ShareConsumer, ShareConsumerConfig, TopicPartition,
 };
 use vltava_http::{Operation, encode_segment};
 use wire::streams_group_heartbeat_request::{Subtopology, Topology};
@@ -111,6 +111,30 @@ async fn the_list_is_paged_and_sends_no_request_per_row() {
     assert_eq!((ids(&second)[0], ids(&second).len(), &second["next"]), ("Group-50", 10, &Value::Null));
     assert_eq!(ids(&browser.json("/groups?q=group-07").await), ["Group-07"]);
     assert_eq!(ids(&browser.json("/groups?sort=-lag").await)[..2], ["Group-09", "Group-19"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_shows_its_unfinished_records_and_can_be_reset() {
+    let (broker, browser) = with_orders().await;
+    let start = [(TopicPartition::new("orders", 0), 0)].into();
+    assert!(admin(&broker).alter_share_group_offsets("workers", &start).await.unwrap().values().all(Result::is_ok));
+    let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(broker.address().to_string(), "workers")).unwrap();
+    consumer.subscribe(["orders"]);
+    let mut records = consumer.poll(Duration::from_secs(60)).await.unwrap();
+    records.drain(3..).for_each(|record| record.accept());
+    consumer.commit().await.unwrap();
+    assert_eq!(browser.json("/groups").await["groups"][0]["lag"]["records"], 3);
+    assert_eq!(browser.json("/groups/workers/members").await["members"][0]["lag"], 3);
+    assert!(browser.html("/groups/workers").await.contains("Start offset"));
+    assert_eq!(
+        browser.json("/groups/workers/reset?to=shift&value=4&topic=orders&partitions=0").await["plan"],
+        "orders:0:0:4"
+    );
+    let form = [("to", "latest"), ("plan", "orders:0:0:4"), ("confirm", "workers")];
+    assert_eq!(browser.post("/groups/workers/reset", &form).await.status, 422);
+    consumer.close().await.unwrap();
+    browser.submit("/groups/workers/reset", &form).await;
+    assert_eq!(browser.json("/groups/workers").await["lag"]["records"], 6);
 }
 
 #[tokio::test(flavor = "multi_thread")]

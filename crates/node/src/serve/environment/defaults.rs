@@ -68,6 +68,12 @@ pub(super) fn for_internal_topics(settings: &Settings, is_bitnami: bool, warning
     }
     let mut keys: Keys = factors.map(|key| (key.to_owned(), brokers.to_string())).into();
     keys.insert("transaction.state.log.min.isr".to_owned(), "1".to_owned());
+    // An environment from before share groups has no value for their topic, but shows the size of the cluster.
+    let replicas = settings.explicit(factors[0]).map_or(brokers, |_| settings.get_int(factors[0]) as usize);
+    if replicas < FULL_REPLICATION {
+        keys.insert("share.coordinator.state.topic.replication.factor".to_owned(), replicas.to_string());
+        keys.insert("share.coordinator.state.topic.min.isr".to_owned(), "1".to_owned());
+    }
     keys
 }
 
@@ -90,5 +96,9 @@ mod tests {
         let advertised = &settings.listeners().advertised[0];
         assert_eq!((settings.node_id(), advertised.host.as_str(), advertised.port), (1, "localhost", 9092));
         assert_eq!(for_internal_topics(&settings, false, &mut Vec::new())["offsets.topic.replication.factor"], "1");
+        assert_eq!(
+            for_internal_topics(&settings, false, &mut Vec::new())["share.coordinator.state.topic.replication.factor"],
+            "1"
+        );
     }
 }
