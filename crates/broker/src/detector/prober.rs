@@ -61,6 +61,7 @@ impl FailureDetector {
             client_software_name: SOFTWARE_NAME.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             unknown_tags: tag::write(&request),
+            ..Default::default()
         };
         let unsupported = PeerError::Unsupported(ApiKey::ApiVersions);
         if !peer.is_vltava() {

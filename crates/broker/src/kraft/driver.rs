@@ -103,7 +103,7 @@ impl Driver {
     /// Replays the log, and starts the quorum's state machine.
     pub(crate) fn open(parts: DriverParts) -> Result<Driver, String> {
         let log = MetadataLog::new(parts.disk.clone(), parts.directory.clone(), parts.log.clone());
-        super::foreign::check_no_foreign_quorum(&log.disk, &log.path)?;
+        foreign::check_no_foreign_quorum(&log.disk, &log.path)?;
         let replayed = log.replay()?;
         let mut committed = ClusterImage::new();
         replayed.snapshot.iter().try_for_each(|record| committed.apply(record)).map_err(|error| error.to_string())?;
