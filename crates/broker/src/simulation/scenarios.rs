@@ -5,6 +5,7 @@ mod best_log;
 mod coalescing;
 mod detection;
 mod fetch_state;
+mod share_state;
 mod shares;
 
 use std::path::Path;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use groups::{
-    Answer, Command, ConsumerGroup, ConsumerOptions, Decision, GroupCoordinator, GroupOptions, GroupRecord, Soft,
-    TopicFacts, TopicView, Topics,
+    Answer, Command, ConsumerGroup, ConsumerOptions, Decision, GroupCoordinator, GroupOptions, GroupRecord,
+    ShareAnswer, Soft, StateOrder, TopicFacts, TopicView, Topics,
 };
 use machine::{Ledger, Now, Ticket, replay};
 use types::{ErrorCode, Str, Uuid};
@@ -56,6 +56,8 @@ pub struct Coordinated {
     pub topics: Arc<TestTopics>,
     pub options: GroupOptions,
     pub now_ms: u64,
+    /// The orders of share groups that are not carried out yet.
+    pub orders: Vec<Arc<StateOrder>>,
     answers: BTreeMap<Ticket, Answer>,
     waiting: BTreeSet<Ticket>,
     next_ticket: Ticket,
@@ -74,6 +76,7 @@ impl Coordinated {
             topics,
             options,
             now_ms: 1_000,
+            orders: Vec::new(),
             answers: BTreeMap::new(),
             waiting: BTreeSet::new(),
             next_ticket: 1,
@@ -189,6 +192,9 @@ impl Coordinated {
     }
 
     fn note(&mut self, ticket: Ticket, answer: Answer) {
+        if let Answer::Share(ShareAnswer::Order(order)) = answer {
+            return self.orders.push(order);
+        }
         assert!(self.waiting.remove(&ticket), "a ticket is answered once, and only if it was handed out");
         self.answers.insert(ticket, answer);
     }
@@ -197,6 +203,7 @@ impl Coordinated {
         let replayed = replay::<GroupCoordinator>(&self.log);
         assert_eq!(self.coordinator.consumer_group("g"), replayed.consumer_group("g"), "replay is live");
         assert_eq!(self.coordinator.streams_group("g"), replayed.streams_group("g"), "replay is live");
+        assert_eq!(self.coordinator.share_group("g"), replayed.share_group("g"), "replay is live");
         let Some(group) = self.coordinator.consumer_group("g") else { return };
         assert!(self.coordinator.group("g").is_none(), "a group is of one kind");
         let mut held = BTreeSet::new();

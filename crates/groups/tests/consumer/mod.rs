@@ -9,5 +9,6 @@ mod offsets;
 mod patterns;
 mod properties;
 mod questions;
+mod share;
 mod static_members;
 mod streams;

@@ -14,6 +14,8 @@ mod operation;
 mod record;
 mod soft;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub use ledger::{Answer, Command, ShareCoordinator};
 pub use operation::Operation;

@@ -102,7 +102,7 @@ async fn run_all(
         let operation = if is_repeated {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else {
-            operation.ok_or(ErrorCode::InvalidRequest)
+            operation.filter(|_| partition >= 0).ok_or(ErrorCode::InvalidRequest)
         };
         let key = ShareKey { group: group.clone(), topic_id, partition };
         started.push(async move { context.node.broker().persister.serve(key, operation?).await });
