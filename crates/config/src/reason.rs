@@ -36,8 +36,6 @@ pub(crate) const FIXED: Acted = Inert("Vltava uses a fixed value");
 pub(crate) const WITH_RECOVERY_POINTS: Acted = Inert(
     "log start offsets are checkpointed together with recovery points, every `log.flush.offset.checkpoint.interval.ms`",
 );
-pub(crate) const ISSUER: Acted =
-    Inert("the issuer is verified if and only if `sasl.oauthbearer.expected.issuer` is set");
 pub(crate) const JVM: Acted = Inert("it applies to the JVM, and Vltava does not run Java code");
 pub(crate) const LOADED: Acted = Inert("ACLs are loaded before any listener accepts requests");
 pub(crate) const METRICS: Acted = Inert("metrics are exposed in Prometheus format on `vltava.metrics.listener`");

@@ -135,6 +135,12 @@ async fn token_without_audience_is_accepted_only_when_the_check_is_turned_off() 
     let unchecked = provider.broker(&[allowed, ("sasl.oauthbearer.expected.audience", "")]).await;
     assert!(can_ask(&mut login(&unchecked, &token_of(testkit::ISSUER)).await.0).await);
     is_refused(&unchecked, &token_of("https://other.test")).await;
+    let any_issuer =
+        [allowed, ("sasl.oauthbearer.expected.audience", ""), ("sasl.oauthbearer.allow.unverified.issuer", "true")];
+    is_refused(&provider.broker(&any_issuer).await, &token_of("https://other.test")).await;
+    let without_issuer =
+        provider.broker(&[&any_issuer[..], &[("sasl.oauthbearer.expected.issuer", "")]].concat()).await;
+    assert!(can_ask(&mut login(&without_issuer, &token_of("https://other.test")).await.0).await);
     let with_audience = provider.broker(&[allowed]).await;
     is_refused(&with_audience, &token_of(testkit::ISSUER)).await;
 }

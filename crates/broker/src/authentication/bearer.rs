@@ -25,6 +25,7 @@ const VALIDATORS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
 ];
 const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
+const ANY_ISSUER: &str = "sasl.oauthbearer.allow.unverified.issuer";
 const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 /// Which tokens of identity providers a listener accepts.
@@ -70,8 +71,18 @@ impl Bearer {
                  Java classes; remove the setting"
             ));
         }
+        let issuer = match source.text("sasl.oauthbearer.expected.issuer") {
+            Err(_) if source.value(ANY_ISSUER) == Value::Bool(true) => {
+                tracing::warn!(
+                    listener,
+                    "{ANY_ISSUER} is true: tokens of every issuer that uses these keys are accepted"
+                );
+                String::new()
+            }
+            issuer => issuer?,
+        };
         let mut rules = SignedRules {
-            issuer: source.text("sasl.oauthbearer.expected.issuer")?,
+            issuer,
             audiences: source.value("sasl.oauthbearer.expected.audience").items().to_vec(),
             clock_skew: Duration::from_secs(source.number("sasl.oauthbearer.clock.skew.seconds")),
             subject_claim: source.text("sasl.oauthbearer.sub.claim.name")?,

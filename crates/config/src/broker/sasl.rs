@@ -55,7 +55,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The fraction of its lifetime after which a ticket is renewed."
     "sasl.oauthbearer.allow.unverified.audience" Bool = Is("false"), Any, Low, ReadOnly, Yes;
         "Whether tokens for any audience are accepted when `sasl.oauthbearer.expected.audience` is empty."
-    "sasl.oauthbearer.allow.unverified.issuer" Bool = Is("false"), Any, Medium, ReadOnly, ISSUER;
+    "sasl.oauthbearer.allow.unverified.issuer" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether tokens from any issuer are accepted when `sasl.oauthbearer.expected.issuer` is not set."
     "sasl.oauthbearer.clock.skew.seconds" Int = Is("30"), Any, Low, ReadOnly, Yes;
         "The allowed clock skew between the broker and the identity provider, in seconds."

@@ -7,7 +7,7 @@ use super::{Accepted, Jwt, KeySet, TokenError};
 /// Which signed tokens are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRules {
-    /// Who must have issued it (`iss`).
+    /// The required `iss`. If it is empty, the claim is not checked.
     pub issuer: String,
     /// For whom it must be: one of these must stand in `aud`.
     pub audiences: Vec<String>,
@@ -34,7 +34,7 @@ impl SignedRules {
         let jwt = Jwt::parse(token)?;
         keys.verify(&jwt)?;
         let claims = &jwt.claims;
-        if claims.text("iss")? != self.issuer {
+        if !self.issuer.is_empty() && claims.text("iss")? != self.issuer {
             return Err(TokenError::Issuer);
         }
         if checks_audience
