@@ -229,7 +229,8 @@ impl ShareParts {
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
         let code_of = |it: &CreateTopicsResponse| it.topics.first().map(|it| ErrorCode::from_code(it.error_code));
-        let is_not_controller = |it: &CreateTopicsResponse| code_of(it) == Some(ErrorCode::NotController);
+        let is_not_controller =
+            |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
         let code = match self.controller.send(&request, is_not_controller).await? {
             Routed::Response(response) => code_of(&response),
             Routed::Here => {

@@ -5,8 +5,8 @@ mod best_log;
 mod coalescing;
 mod detection;
 mod fetch_state;
+mod share_consumers;
 mod share_state;
-mod shares;
 
 use std::path::Path;
 use std::sync::Arc;
