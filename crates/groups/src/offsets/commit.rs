@@ -37,9 +37,13 @@ pub struct CommitOffsets {
 }
 
 impl CommitOffsets {
-    /// What an old member epoch is answered. Producers take STALE_MEMBER_EPOCH for fatal, and abort at the classic code.
+    /// The error for an old member epoch. Before TxnOffsetCommit 6, producers treat STALE_MEMBER_EPOCH as fatal.
     fn stale_epoch(&self) -> ErrorCode {
-        if self.transaction.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+        if self.transaction.is_some() && !self.reports_missing_group {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        }
     }
 }
 

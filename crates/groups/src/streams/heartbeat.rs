@@ -12,11 +12,11 @@ use types::{ErrorCode, Str};
 use super::group::{Basis, StreamsGroup};
 use super::member::{Assignment, Member, Progress};
 use super::record::Entry;
-use super::request::{JOINS, LEAVES, StreamsHeartbeat};
+use super::request::{JOINS, LEAVES, LEAVES_TEMPORARILY, StreamsHeartbeat};
 use super::response::{Outcome, StreamsHeartbeatAnswer};
 use super::topology::{Planned, Topology};
 use super::turn::{Draft, LivingStreams};
-use super::{StreamsOptions, reconcile};
+use super::{StreamsOptions, reconcile, static_member};
 use crate::classic::GroupState;
 use crate::consumer::Refusal;
 use crate::coordinator::Turn;
@@ -31,7 +31,7 @@ const EAGER_MS: i64 = 10_000;
 impl Turn<'_> {
     pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
         let result = request.validate(self.soft.options.max_record_bytes).and_then(|()| match request.member_epoch {
-            LEAVES => self.leave_streams(request),
+            LEAVES | LEAVES_TEMPORARILY => self.leave_streams(request),
             _ => self.streams_beat(request),
         });
         self.answer(ticket, Answer::StreamsHeartbeat(Box::new(result.unwrap_or_else(Into::into))));
@@ -41,10 +41,15 @@ impl Turn<'_> {
         let joins = request.member_epoch == JOINS;
         let mut draft = self.open_streams(&request.group_id, joins)?;
         let options = *self.soft.options.of_streams_group(&draft.id);
+        let member_id = request.member_id.detached();
+        let predecessor = static_member::check_instance(&draft.group, request)?;
+        if let Some(old) = &predecessor {
+            draft.replace_member(old, &member_id);
+        }
         let replaced = accept_topology(&mut draft, request)?;
         let mut living = self.living_streams(&draft, &options);
         if !draft.records.is_empty() {
-            // The topology has changed.
+            // The topology may have changed.
             living.planned = None;
         }
         let planned =
@@ -53,7 +58,6 @@ impl Turn<'_> {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
 
-        let member_id = request.member_id.detached();
         let before = update_member(&mut draft, &member_id, request, &planned, &options)?;
         let is_delayed = self.now.monotonic < living.delayed_until;
         if !is_delayed {
@@ -74,7 +78,7 @@ impl Turn<'_> {
         self.commit_streams(draft, joins)?;
         // An empty classic group of this id is converted.
         self.bury(&group_id);
-        replaced.iter().for_each(|id| self.cancel_streams_timers(&group_id, id));
+        replaced.iter().chain(&predecessor).for_each(|id| self.cancel_streams_timers(&group_id, id));
         let member = group.members.get(&member_id).cloned().unwrap_or_default();
         self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
         let outcome = Outcome {

@@ -6,6 +6,7 @@ use super::heartbeat::unknown_member;
 use super::record::Entry;
 use super::request::{LEAVES, StreamsHeartbeat};
 use super::response::StreamsHeartbeatAnswer;
+use super::static_member::check_instance;
 use super::turn::Draft;
 use crate::consumer::Refusal;
 use crate::coordinator::Turn;
@@ -14,14 +15,22 @@ use crate::{EventKind, RebalanceReason, Timeout};
 
 impl Turn<'_> {
     pub(super) fn leave_streams(&mut self, request: &StreamsHeartbeat) -> Result<StreamsHeartbeatAnswer, Refusal> {
-        let draft = self.streams_draft(&request.group_id)?;
+        let mut draft = self.streams_draft(&request.group_id)?;
+        check_instance(&draft.group, request)?;
         let member = draft.group.members.get_key_value(&request.member_id);
         let member_id = member.ok_or_else(|| unknown_member(request))?.0.clone();
         if request.shutdown_application {
             self.soft.streams.entry(draft.id.clone()).or_default().shutdown_by.get_or_insert_with(|| member_id.clone());
         }
-        self.remove_streams_member(draft, &member_id, RebalanceReason::Left)?;
-        Ok(StreamsHeartbeatAnswer { member_id, member_epoch: LEAVES, ..Default::default() })
+        if request.member_epoch == LEAVES {
+            self.remove_streams_member(draft, &member_id, RebalanceReason::Left)?;
+        } else {
+            let revocation = Timer::StreamsRevocation { group: draft.id.clone(), member: member_id.clone() };
+            draft.suspend_member(&member_id);
+            self.commit_streams(draft, false)?;
+            self.soft.timers.cancel(revocation);
+        }
+        Ok(StreamsHeartbeatAnswer { member_id, member_epoch: request.member_epoch, ..Default::default() })
     }
 
     /// Removes a member whose session or rebalance timeout has expired.

@@ -22,6 +22,7 @@ mod reconcile;
 mod record;
 mod request;
 mod response;
+mod static_member;
 mod target;
 mod topology;
 mod turn;

@@ -12,6 +12,10 @@ use crate::consumer::Refusal;
 pub(super) const JOINS: i32 = 0;
 /// The member epoch of a leave.
 pub(super) const LEAVES: i32 = -1;
+/// The member epoch of a static member that will return.
+pub(super) const LEAVES_TEMPORARILY: i32 = -2;
+/// Clients allow 249 characters.
+const MAX_INSTANCE_ID_BYTES: usize = 1024;
 
 /// StreamsGroupHeartbeat (88). `None` means unchanged since the last heartbeat.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,10 +24,12 @@ pub struct StreamsHeartbeat {
     pub group_id: Str,
     /// The id that the member generated.
     pub member_id: Str,
-    /// The member's epoch; 0 joins and -1 leaves.
+    /// The member's epoch; 0 joins, -1 leaves, and -2 leaves temporarily.
     pub member_epoch: i32,
     /// The version of the endpoint information that the member has.
     pub endpoint_epoch: i32,
+    /// The instance id of a static member.
+    pub instance_id: Option<Str>,
     /// The member's rack.
     pub rack_id: Option<Str>,
     /// How long the member may take to revoke tasks.
@@ -55,7 +61,10 @@ impl StreamsHeartbeat {
             (self.group_id.trim().is_empty(), "GroupId can't be empty."),
             (is_too_long(&self.member_id) || is_too_long(&self.group_id), "GroupId or MemberId is too long."),
             (self.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()), "RackId can't be empty."),
-            (self.member_epoch < LEAVES, "MemberEpoch must be -1 or more: static membership is not supported."),
+            (self.instance_id.as_ref().is_some_and(|id| id.trim().is_empty()), "InstanceId can't be empty."),
+            (self.instance_id.as_ref().is_some_and(|id| id.len() > MAX_INSTANCE_ID_BYTES), "InstanceId is too long."),
+            (self.member_epoch < LEAVES_TEMPORARILY, "MemberEpoch must be -2 or more."),
+            (self.member_epoch == LEAVES_TEMPORARILY && self.instance_id.is_none(), "InstanceId can't be null."),
             (joins && self.rebalance_timeout_ms.is_none(), "RebalanceTimeoutMs must be provided in first request."),
             (
                 joins && !self.owned.as_ref().is_some_and(TaskSets::is_empty),
@@ -81,6 +90,7 @@ impl StreamsHeartbeat {
         let endpoint = self.endpoint.clone().map(|(host, port)| UserEndpoint { host, port, ..Default::default() });
         let tag = |(key, value)| ClientTag { key, value, ..Default::default() };
         StreamsGroupMemberMetadataValue {
+            instance_id: self.instance_id.clone().or(before.instance_id),
             rack_id: self.rack_id.clone().or(before.rack_id),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),

@@ -54,8 +54,12 @@ fn a_member_commits_in_its_epoch_and_in_those_since_it_holds_the_partition() {
     assert_eq!(committed(&mut on, "b", 2, others[0], 3, true), ErrorCode::StaleMemberEpoch, "b got it later");
     for stale in [2, epoch + 1] {
         let transaction = Some(Producer { id: 7, epoch: 0 });
-        let told = outcome(&mut on, CommitOffsets { transaction, ..command("a", stale, others[0], 3) });
-        assert_eq!(told, ErrorCode::IllegalGeneration, "the word that producers know");
+        for (reports_missing_group, code) in
+            [(false, ErrorCode::IllegalGeneration), (true, ErrorCode::StaleMemberEpoch)]
+        {
+            let commit = CommitOffsets { transaction, reports_missing_group, ..command("a", stale, others[0], 3) };
+            assert_eq!(outcome(&mut on, commit), code);
+        }
     }
     assert_eq!(committed(&mut on, "a", epoch + 1, mine[0], 3, true), ErrorCode::StaleMemberEpoch);
     assert_eq!(committed(&mut on, "x", epoch, mine[0], 3, true), ErrorCode::UnknownMemberId);

@@ -255,3 +255,29 @@ fn rejected_joins_write_nothing() {
     }
     assert!(it.log.is_empty());
 }
+
+#[test]
+fn static_member_is_replaced_without_a_rebalance() {
+    let it = &mut cluster(options());
+    let fixed = |request| StreamsHeartbeat { instance_id: Some("i".into()), process_id: Some("p".into()), ..request };
+    let (epoch, assigned) = step(it, fixed(join("a")));
+    assert_eq!(assigned, tasks(&[0, 1], &[]));
+    assert_eq!(send(it, fixed(join("b"))).error, ErrorCode::UnreleasedInstanceId);
+    assert_eq!(send(it, beat("a", -2, None)).error, ErrorCode::InvalidRequest);
+    assert_eq!(step(it, fixed(beat("a", -2, None))).0, -2);
+    assert_eq!(commit(it, "a", epoch, 0), ErrorCode::StaleMemberEpoch);
+
+    assert_eq!(step(it, fixed(join("b"))), (epoch, assigned));
+    assert_eq!(state(it), Some(StreamsGroupState::Stable));
+    for old_epoch in [epoch, -1, -2] {
+        assert_eq!(send(it, fixed(beat("a", old_epoch, None))).error, ErrorCode::FencedInstanceId);
+    }
+    assert_eq!([commit(it, "a", epoch, 0), commit(it, "b", epoch, 0)], [ErrorCode::UnknownMemberId, ErrorCode::None]);
+
+    // An absent member keeps its tasks from a new member, until it leaves permanently.
+    step(it, fixed(beat("b", -2, None)));
+    let (epoch, assigned) = step(it, join("c"));
+    assert_eq!(assigned, tasks(&[], &[]));
+    step(it, fixed(beat("b", -1, None)));
+    assert_eq!(step(it, beat("c", epoch, None)).1, tasks(&[0, 1], &[]));
+}

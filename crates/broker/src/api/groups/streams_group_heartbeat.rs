@@ -2,6 +2,7 @@
 //!
 //! Missing repartition and changelog topics are created in the member's name before the response is sent. A failure is
 //! added to the text of the status MISSING_INTERNAL_TOPICS.
+//! Reported task offsets are ignored.
 //! Authorization: Read on the group, Describe on all topics of the topology, and Create on the cluster or on each
 //! missing topic.
 
@@ -74,8 +75,6 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
     let active: usize = request.active_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
     let standby: usize = request.standby_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
     let violations = [
-        (request.instance_id.is_some(), "Static membership is not supported in streams groups."),
-        (request.task_offsets.is_some() || request.task_end_offsets.is_some(), "Task offsets are not supported."),
         (request.warmup_tasks.iter().flatten().next().is_some(), "Warm-up tasks are not supported."),
         (subtopologies().any(|it| !it.source_topic_regex.is_empty()), "Source topic patterns are not supported."),
         (lists.contains(&true) && lists.contains(&false), "If one task list is non-null, all must be non-null."),
@@ -98,6 +97,7 @@ async fn submit(context: &Context, request: StreamsGroupHeartbeatRequest) -> Str
         member_id: request.member_id,
         member_epoch: request.member_epoch,
         endpoint_epoch: request.endpoint_information_epoch,
+        instance_id: request.instance_id,
         rack_id: request.rack_id,
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|&timeout| timeout != -1),
         topology: request.topology.map(to_stored),

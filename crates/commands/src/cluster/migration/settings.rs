@@ -114,6 +114,26 @@ const PLUG_INS: &[PlugIn] = &[
         "consumers that request this assignor would be rejected",
         "use uniform or range, or a client-side assignor with group.protocol=classic",
     ),
+    error("group.share.assignors", &["SimpleAssignor"], IGNORED, "use the assignor simple"),
+    error("group.streams.assignors", &["StickyTaskAssignor"], IGNORED, "use the assignor sticky"),
+    error(
+        "group.share.persister.class.name",
+        &["DefaultStatePersister"],
+        "share groups would lose their state",
+        "remove the key, and reset the groups' offsets",
+    ),
+    error(
+        "group.share.dlq.manager.class.name",
+        &["DefaultShareGroupDLQManager"],
+        IGNORED,
+        "use dead-letter topics, and remove the key",
+    ),
+    warning(
+        "group.streams.topology.description.plugin.class",
+        &[],
+        "no topology descriptions would be stored",
+        "print Topology.describe() in the applications",
+    ),
     warning(
         "replica.selector.class",
         &["RackAwareReplicaSelector"],
@@ -174,7 +194,8 @@ fn plug_in(key: &str, value: Option<&str>) -> Option<Finding> {
     }
     let applies = |name: &str| key == name || (key.starts_with("listener.name.") && key.ends_with(&format!(".{name}")));
     let plug_in = PLUG_INS.iter().find(|it| applies(it.key))?;
-    let is_assignor = |class: &str| key == "group.consumer.assignors" && ["uniform", "range"].contains(&class);
+    let is_assignor =
+        |class: &str| key.ends_with(".assignors") && ["uniform", "range", "simple", "sticky"].contains(&class);
     let classes: Vec<&str> = items(value).filter(|it| !is_built_in(it, plug_in.built_in) && !is_assignor(it)).collect();
     let finding = Finding::new(plug_in.severity, "java-plug-in", format!("{key} names {}", classes.join(", ")))
         .cause(format!("Vltava cannot load Java classes, so {}", plug_in.effect))
