@@ -10,6 +10,7 @@ mod many_partitions;
 pub mod own_producer;
 mod perf_test;
 pub mod producers;
+mod queue;
 mod rate_search;
 mod saturation;
 
@@ -50,6 +51,12 @@ pub enum Load {
     Application(application::Application),
     /// Ends a node while producers write.
     Failover(Fault),
+    /// A share group accepts a backlog.
+    QueueThroughput,
+    /// A share group receives records at a fixed rate.
+    QueueLatency,
+    /// The leader is killed while a share group receives records.
+    QueueFailover,
     /// Restarts every node while two producers write.
     RollingRestart,
     /// Keeps all cores and the disk busy while a producer writes.
@@ -129,6 +136,7 @@ impl Load {
     /// True if a warm-up comes first. A failover takes too long to depend on compiled code.
     pub fn warms_up(self) -> bool {
         matches!(self, Load::Produce(_) | Load::PerfTest(_) | Load::Latency { .. } | Load::Application(_))
+            || matches!(self, Load::QueueThroughput | Load::QueueLatency)
     }
 
     /// Runs the warm-up and the rounds, up to the first failure.
@@ -152,6 +160,12 @@ impl Load {
             }
             Load::Application(load) => application::run(leg, load, rounds),
             Load::Failover(fault) => rounds.repeat(|| failover::run(leg, fault)),
+            Load::QueueThroughput | Load::QueueLatency => {
+                let load = if matches!(self, Load::QueueLatency) { queue::latency } else { queue::throughput };
+                leg.warm_up(rounds, load)?;
+                rounds.repeat(|| leg.with_topic(&NODE_IDS, |leg| load(leg, leg.duration)))
+            }
+            Load::QueueFailover => rounds.repeat(|| queue::failover(leg)),
             Load::RollingRestart => rounds.repeat(|| failover::rolling_restart(leg)),
             Load::Saturation => rounds.repeat(|| saturation::run(leg)),
             Load::CatchUp { bytes } => rounds.repeat(|| catch_up::run(leg, bytes)),

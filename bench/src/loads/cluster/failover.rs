@@ -41,7 +41,7 @@ pub enum Victim {
 
 impl Victim {
     /// The replicas of the partition, leader first, and the id of the node that ends.
-    fn placement(self, controller: i32) -> ([i32; 3], i32) {
+    pub(super) fn placement(self, controller: i32) -> ([i32; 3], i32) {
         let mut replicas = NODE_IDS;
         replicas.sort_by_key(|&id| (id == controller) != (self == Victim::Controller));
         (replicas, replicas[usize::from(self == Victim::Follower)])

@@ -60,7 +60,7 @@ pub fn run(leg: &Leg<'_>, records_per_second: u32, duration: Duration) -> Result
 }
 
 /// Returns the current time, which is not before `moment`.
-fn sleep_until(moment: Instant) -> Instant {
+pub(super) fn sleep_until(moment: Instant) -> Instant {
     thread::sleep(moment.saturating_duration_since(Instant::now() + SPIN));
     while Instant::now() < moment {
         std::hint::spin_loop();
