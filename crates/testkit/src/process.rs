@@ -73,6 +73,9 @@ impl BrokerProcess {
             "transaction.state.log.num.partitions=3".to_owned(),
             "transaction.state.log.replication.factor=1".to_owned(),
             "transaction.state.log.min.isr=1".to_owned(),
+            "share.coordinator.state.topic.num.partitions=3".to_owned(),
+            "share.coordinator.state.topic.replication.factor=1".to_owned(),
+            "share.coordinator.state.topic.min.isr=1".to_owned(),
             "vltava.metrics.listener=".to_owned(),
         ];
         lines.retain(|line| set.iter().all(|(key, _)| line.split_once('=').is_some_and(|(known, _)| known != *key)));

@@ -204,7 +204,11 @@ impl World {
         self.complete(async move { sharer.drain(&rest.committed).await });
         self.settle();
         for node in self.nodes() {
-            if node.broker.as_ref().is_some_and(|it| !it.groups.are_as_logged() || !it.transactions.are_as_logged()) {
+            if node.broker.as_ref().is_some_and(|it| {
+                !it.groups.are_as_logged()
+                    || !it.transactions.are_as_logged()
+                    || !it.persister.coordinators.are_as_logged()
+            }) {
                 violated(format!("X8: a coordinator of broker {} does not know what its log says", node.id));
             }
         }

@@ -1,6 +1,6 @@
 //! The coordinators of share groups on three brokers: initialization, failover, pruning and administration.
 
-use shares::coordinator::ShareKey;
+use ::shares::coordinator::ShareKey;
 use types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, Str};
 use wire::{
     Message, Request, alter_share_group_offsets_request as alter, delete_share_group_offsets_request as delete,
