@@ -90,6 +90,8 @@ async fn every_version_of_every_api_is_answered() {
         ConsumerGroupDescribeRequest,
         StreamsGroupHeartbeatRequest,
         StreamsGroupDescribeRequest,
+        ShareFetchRequest,
+        ShareAcknowledgeRequest,
         ListGroupsRequest,
         CreateTopicsRequest,
         DeleteTopicsRequest,

@@ -194,45 +194,35 @@ pub const ROWS: &[Row] = &[
         it.ask(4, &request, |answer| answer.error_code).await;
         it.others().await
     }),
-    row!(
-        "records of a share group that were never given out",
-        "closed",
-        kafka("SHARE_SESSION_NOT_FOUND"),
-        async |it: &Stage| {
-            // They overlap, go back, and leave 2^40 out.
-            let ranges = [(0, 10), (5, 7), (3, 1), (1 << 40, 1 << 41)];
-            let batches = ranges.map(|(first_offset, last_offset)| acknowledged::AcknowledgementBatche {
-                first_offset,
-                last_offset,
-                acknowledge_types: vec![1],
-                ..Default::default()
-            });
-            let partition = acknowledged::Partition { acknowledgement_batches: batches.to_vec(), ..Default::default() };
-            let topic = acknowledged::Topic { partitions: vec![partition], ..Default::default() };
-            let request = ShareAcknowledgeRequest {
-                group_id: Some("hostile-share".into()),
-                member_id: Some(MEMBER.into()),
-                share_session_epoch: 5,
-                topics: vec![topic],
-                ..Default::default()
-            };
-            it.ask(1, &request, |answer| answer.error_code).await
-        }
-    ),
-    row!(
-        "a session of a share group that never was",
-        "closed",
-        kafka("SHARE_SESSION_NOT_FOUND"),
-        async |it: &Stage| {
-            let request = ShareFetchRequest {
-                group_id: Some("hostile-share".into()),
-                member_id: Some(MEMBER.into()),
-                share_session_epoch: i32::MAX,
-                ..Default::default()
-            };
-            it.ask(1, &request, |answer| answer.error_code).await
-        }
-    ),
+    row!("records of a share group that were never given out", "SHARE_SESSION_NOT_FOUND", async |it: &Stage| {
+        // They overlap, go back, and leave 2^40 out.
+        let ranges = [(0, 10), (5, 7), (3, 1), (1 << 40, 1 << 41)];
+        let batches = ranges.map(|(first_offset, last_offset)| acknowledged::AcknowledgementBatche {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![1],
+            ..Default::default()
+        });
+        let partition = acknowledged::Partition { acknowledgement_batches: batches.to_vec(), ..Default::default() };
+        let topic = acknowledged::Topic { partitions: vec![partition], ..Default::default() };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some("hostile-share".into()),
+            member_id: Some(MEMBER.into()),
+            share_session_epoch: 5,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        it.ask(1, &request, |answer| answer.error_code).await
+    }),
+    row!("a session of a share group that never was", "SHARE_SESSION_NOT_FOUND", async |it: &Stage| {
+        let request = ShareFetchRequest {
+            group_id: Some("hostile-share".into()),
+            member_id: Some(MEMBER.into()),
+            share_session_epoch: i32::MAX,
+            ..Default::default()
+        };
+        it.ask(1, &request, |answer| answer.error_code).await
+    }),
     row!("a question about another's transaction", "CLUSTER_AUTHORIZATION_FAILED", async |it: &Stage| {
         let topic = added::Topic { name: TOPIC.into(), partitions: vec![0], ..Default::default() };
         let transaction = added::Transaction {

@@ -22,6 +22,7 @@ mod peers;
 mod quorum;
 mod repeated;
 mod settings;
+mod share_records;
 mod stage;
 mod tokens;
 mod values;
@@ -38,6 +39,7 @@ const TABLE: &[&[Row]] = &[
     peers::ROWS,
     repeated::ROWS,
     groups::ROWS,
+    share_records::ROWS,
     administration::ROWS,
     logins::ROWS,
 ];

@@ -22,6 +22,16 @@ pub trait Ask {
     fn ask<'c>(&'c self, client: &'c mut Client) -> Pin<Box<dyn Future<Output = Result<Heard, ClientError>> + 'c>>;
 }
 
+/// A request that prepares another one. Only the second response counts.
+impl Ask for (Question, Question) {
+    fn ask<'c>(&'c self, client: &'c mut Client) -> Pin<Box<dyn Future<Output = Result<Heard, ClientError>> + 'c>> {
+        Box::pin(async move {
+            self.0.ask(client).await?;
+            self.1.ask(client).await
+        })
+    }
+}
+
 struct InVersion<R>(i16, R);
 
 /// This request in this version.

@@ -13,7 +13,7 @@ use types::ErrorCode::{
 use wire::ApiKey;
 
 use super::question::Question;
-use super::requests::{access, cluster, configs, groups, records, topics, transactions};
+use super::requests::{access, cluster, configs, groups, records, share_records, topics, transactions};
 use super::things::Things;
 
 /// A request, and the rights that it takes.
@@ -88,6 +88,14 @@ rows! {
     }
     Fetch (records::fetch_as_replica_by_id) {
         ClusterAction Cluster => Refused(2, TopicAuthorizationFailed),
+    }
+    ShareFetch (share_records::fetch) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+        Read Topic => RefusedById(2, TopicAuthorizationFailed),
+    }
+    ShareAcknowledge (share_records::acknowledge) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+        Read Topic => RefusedById(2, TopicAuthorizationFailed),
     }
     ListOffsets (records::list_offsets) {
         Describe Topic => Refused(2, TopicAuthorizationFailed),

@@ -280,3 +280,28 @@ fn share_group_creates_its_dead_letter_topic_and_marks_deleted_records() {
     member.fetch(world, &[(3, Reject)]);
     assert_eq!(world.dead_letters(&["offset", "value", "missing"]), ["0  -", "1  true", "3 d -"]);
 }
+
+#[test]
+fn share_fetch_is_throttled_and_counted() {
+    use wire::alter_client_quotas_request::{Entity, Entry, Op};
+
+    let (world, mut member) = (&mut queue(&[], &[EARLIEST]), Member::new("one", A));
+    let (node, metrics) = (world.machine(A).node().unwrap().clone(), observe::Registry::default());
+    metrics.collect_with(move |page| node.broker().share_partitions.print(page));
+    assert_eq!(metrics.print(), "");
+    let entity = vec![Entity { entity_type: "user".into(), entity_name: None, ..Default::default() }];
+    let ops = vec![Op { key: "consumer_byte_rate".into(), value: 5.0, ..Default::default() }];
+    let entries = vec![Entry { entity, ops, ..Default::default() }];
+    let (network, request) = (world.network.clone(), wire::AlterClientQuotasRequest { entries, ..Default::default() });
+    world.complete(async move {
+        Connection::open(&network, A, "admin", Random::seeded(1)).unwrap().ask(1, &request).await.unwrap()
+    });
+    world.settle();
+    assert!(member.send(world, &[], |_| {}).throttle_time_ms > 0);
+    assert_eq!(member.fetch(world, &[(0, Accept)]), "1-1#1");
+    let page = metrics.print();
+    let in_flight = r#"inflightmessagecount{group="queue",topic="t",partition="0"} 1"#;
+    for line in [r#"recordacknowledgements_total{ackType="Accept"} 1"#, "sharesessionscount 1", in_flight] {
+        assert!(page.contains(line), "{line} is not in {page}");
+    }
+}
