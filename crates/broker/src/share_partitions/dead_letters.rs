@@ -37,6 +37,8 @@ const NEW_TOPIC_CONFIGS: [(&str, &str); 2] =
 
 #[derive(Debug, thiserror::Error)]
 enum DeadLetterError {
+    #[error("the record failed while the group had a dead-letter topic; set errors.deadletterqueue.topic.name again")]
+    Unset,
     #[error("the name must start with `{0}` (errors.deadletterqueue.topic.name.prefix), and not with `__`")]
     Name(String),
     #[error("the topic does not exist; create it, or set errors.deadletterqueue.auto.create.topics.enable=true")]
@@ -193,6 +195,9 @@ fn check(code: ErrorCode) -> Result<(), ErrorCode> {
 impl ShareParts {
     /// Where the letters of a partition with this number go. `None` if the topic must be created first.
     fn target(&self, name: &Str, source: i32) -> Result<Option<Target>, DeadLetterError> {
+        if name.is_empty() {
+            return Err(DeadLetterError::Unset);
+        }
         let image = self.cluster.image();
         let live = LiveConfig::of(&image, self.settings.node_id());
         let layers = live.layers(&self.settings);

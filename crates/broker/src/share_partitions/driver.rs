@@ -54,6 +54,11 @@ impl Drop for Driver {
     }
 }
 
+/// The offset after the last one that has a state.
+fn end_of(state: &ShareState) -> Offset {
+    state.batches.last().map_or(state.start_offset, |batch| batch.last_offset.saturating_add(1))
+}
+
 enum Job {
     Write(StateWrite, Duration),
     Read(u64),
@@ -151,10 +156,10 @@ impl LedPartition {
         } else if self.leader_epoch > 0 {
             tasks::sleep(LEASE).await;
         }
-        if stored.start_offset > self.partition.log_end() {
+        if end_of(&stored) > self.partition.log_end() {
             tracing::warn!(
-                group = %self.key.group, partition = %self.partition, start_offset = stored.start_offset,
-                "the share group starts past the log end and skips the records up to there; reset its offsets"
+                group = %self.key.group, partition = %self.partition, offset = end_of(&stored),
+                "the share group is past the log end and skips the records up to this offset; reset its offsets"
             );
         }
         let mut state = self.state.lock();
@@ -195,10 +200,21 @@ impl LedPartition {
     async fn write(&self, state_epoch: i32, write: StateWrite) -> Result<(), ErrorCode> {
         let StateWrite { start_offset, complete_count, batches } = write;
         let state = ShareState { state_epoch, leader_epoch: self.leader_epoch, start_offset, complete_count, batches };
+        self.flush_log(end_of(&state)).await?;
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
             self.before_retry(code).await?;
         }
         Ok(())
+    }
+
+    /// Makes the log as durable as the state that refers to it. After a power failure, new records would otherwise get
+    /// offsets that the group has finished.
+    async fn flush_log(&self, end: Offset) -> Result<(), ErrorCode> {
+        if !self.partition.awaits_disk(true, self.shares.parts.clock.now_ms()) {
+            return Ok(());
+        }
+        let code = self.partition.synced(end.min(self.partition.log_end()), tasks::now() + MAX_SLEEP).await;
+        if code.is_none() { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
     }
 
     /// Pauses after an error of the share coordinator. Fails with the code for clients if a retry is useless.

@@ -74,7 +74,7 @@ pub(crate) struct FetchLimits {
     pub(crate) max_bytes: u32,
     /// The first batch may exceed `max_bytes`.
     pub(crate) at_least_one: bool,
-    /// When the request arrived.
+    /// When the request arrived, or last woke up after it had found no records.
     pub(crate) arrived: Duration,
 }
 
@@ -172,7 +172,7 @@ impl LedPartition {
         if machine.deadline().is_some_and(|deadline| deadline < state.timer_due) {
             self.timer.notify_one();
         }
-        if state.config.options.has_dead_letters && machine.dead_letters().next().is_some() {
+        if machine.dead_letters().next().is_some() {
             self.archiver.notify_one();
         }
         let next = machine.next_offset(self.is_memory_low());
@@ -221,7 +221,9 @@ impl LedPartition {
 
     /// Whether a fetch that arrived at this time may get records. If not, a write renews the lease.
     fn has_lease(&self, state: &mut State, arrived: Duration) -> bool {
-        if arrived < state.lease_end || self.partition.replicas().is_some_and(|it| it.all == 1) {
+        let is_only_replica =
+            || self.partition.as_leader(|it| it.epoch() == self.leader_epoch && it.view().replicas.len() == 1);
+        if arrived < state.lease_end || is_only_replica() == Some(true) {
             return true;
         }
         state.is_lease_awaited = true;

@@ -83,7 +83,7 @@ pub(super) fn batches(
     let Some(slice) = read.slice else { return Ok(None) };
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
-    let mut headers = Headers { slice: &slice, position: 0, buffered: Bytes::new(), last_size: u32::MAX };
+    let mut headers = Headers { partition, slice: &slice, position: 0, buffered: Bytes::new(), last_size: u32::MAX };
     let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
     while headers.position < slice.length && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
@@ -114,6 +114,7 @@ fn has_no_records(header: &Header) -> bool {
 }
 
 struct Headers<'s> {
+    partition: &'s Partition,
     slice: &'s FileSlice,
     position: u32,
     /// The bytes from `position` on that are read already.
@@ -139,7 +140,7 @@ impl Headers<'_> {
         if !fits || header.last_offset_delta() < 0 || !last.is_some_and(|last| expected.contains(&last)) {
             return Err(ErrorCode::CorruptMessage);
         }
-        if has_no_records(&header) {
+        if has_no_records(&header) || header.count().checked_sub(1) != Some(header.last_offset_delta()) {
             self.fill(header.size() as u32)?;
             let checked = BatchView::parse_stored(&self.buffered).and_then(|batch| batch.check_crc());
             checked.map_err(|_| ErrorCode::CorruptMessage)?;
@@ -147,6 +148,29 @@ impl Headers<'_> {
         self.last_size = header.size() as u32;
         self.position += self.last_size;
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
+        if header.base_offset() > expected.start && !header.is_legacy() && self.is_overlapped(&header)? {
+            return Err(ErrorCode::CorruptMessage);
+        }
         Ok(header)
+    }
+
+    /// The CRC does not cover the base offset. So the gap before the last batch is real only if no later batch has its offsets.
+    fn is_overlapped(&self, header: &Header) -> Result<bool, ErrorCode> {
+        let (position, length) = (self.slice.position + u64::from(self.position), HEADER_LENGTH as u32);
+        let in_file = || {
+            Header::parse_stored(
+                &FileSlice { file: self.slice.file.clone(), position, length, bytes: None }.read().ok()?,
+            )
+            .ok()
+        };
+        if let Some(next) = Header::parse_stored(&self.buffered).ok().or_else(in_file) {
+            return Ok(next.base_offset() <= header.last_offset());
+        }
+        // It is the last batch of its segment.
+        let Some(slice) = read(self.partition, header.last_offset(), 1, true, Isolation::Uncommitted)?.slice else {
+            return Ok(false);
+        };
+        let found = Header::parse_stored(&copy(&part(&slice, 0, length))?).map_err(|_| ErrorCode::CorruptMessage)?;
+        Ok(found.crc() != header.crc() && found.base_offset() <= header.last_offset())
     }
 }

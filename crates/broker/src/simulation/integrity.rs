@@ -89,7 +89,7 @@ fn awaited(world: &World, broker: NodeId) -> Vec<NodeId> {
     compaction::awaited(&world.machine(broker).node().unwrap().cluster.image(), &world.replica(broker).unwrap())
 }
 
-fn flip(world: &World, broker: NodeId, segment: usize, bit: usize) {
+pub(super) fn flip(world: &World, broker: NodeId, segment: usize, bit: usize) {
     let (path, bytes) = segments(world, broker).remove(segment);
     let file = world.machine(broker).simulated.disk().open(&path, Open::ReadWrite).unwrap();
     file.write_all_at(&[IoSlice::new(&[bytes[bit / 8] ^ 1 << (bit % 8)])], bit as u64 / 8).unwrap();
@@ -101,7 +101,7 @@ fn is_corrupt(world: &World, broker: NodeId) -> bool {
 }
 
 /// A log of four segments with six batches of equal size each. Returns also the bits of a batch.
-fn filled(shape: &Shape, replicas: &[NodeId]) -> (World, usize) {
+pub(super) fn filled(shape: &Shape, replicas: &[NodeId]) -> (World, usize) {
     let mut world = cluster(shape, replicas, &[("segment.ms", "2000")]);
     for number in 10..34 {
         put(&mut world, "key", Some(&number.to_string()));

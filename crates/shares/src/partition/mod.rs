@@ -177,11 +177,10 @@ impl SharePartition {
         partition
     }
 
-    /// Applies changed settings, also to the records that wait for a delivery or a dead letter.
+    /// Applies changed settings, also to the records that wait for a delivery. Pending dead letters remain.
     pub fn configure(&mut self, now: Now, options: Options) {
         (self.options, self.delay) = (options, Delay::default());
         self.ranges.change_all(|range| match (range.state, options.released(now, range.count)) {
-            (State::Archiving(_), _) if !options.has_dead_letters => Some(State::Archived),
             (State::BackingOff { until }, State::BackingOff { until: new }) if until <= new => None,
             (State::BackingOff { .. }, new) => Some(new),
             (State::Available, new) if range.count >= options.delivery_limit => Some(new),

@@ -100,6 +100,7 @@ fn changed_settings_apply_to_waiting_records() {
     assert_eq!(partition.fetch(5, request(1, 1), &log), [(0, 0, 2)]);
     partition.release_all(Now::at_ms(5), 1);
     partition.configure(Now::at_ms(5), Options { delivery_limit: 2, ..options });
+    partition.configure(Now::at_ms(5), Options::default());
     assert_eq!(partition.fetch(99, request(1, 1), &log), []);
     assert_eq!(partition.dead_letters().map(|it| it.cause).collect::<Vec<_>>(), [Cause::DeliveryLimit]);
 }

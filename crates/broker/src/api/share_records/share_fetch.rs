@@ -113,13 +113,14 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         _ => broker.share_partitions.continue_session(&key, epoch)?,
     };
     let mut results: Results = batches.keys().map(|id| (*id, Ok(None))).collect();
+    let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|number| (topic.topic_id, *number)));
     let Some(mut ids) = session.update(results.keys().copied(), forgotten) else {
         session.end();
         return Err(full());
     };
-    let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
+
     if epoch == ShareSession::FINAL_EPOCH {
         session.end();
     }
@@ -159,10 +160,11 @@ impl Fetch {
         let (waiter, delayed) = (Waiter::default(), &context.node.broker().share_partitions.metrics.parked);
         let lists = self.sources.iter().flat_map(|(_, it)| [&it.led.waiters, it.led.partition.waiters()]);
         let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
-        let (mut now, _parked) = (tasks::now(), delayed.hold());
+        let (mut limits, mut now, _parked) = (self.limits, tasks::now(), delayed.hold());
         let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
         while self.session.is_at(self.epoch) {
-            let pass = if now >= deadline || self.has_min_bytes() { self.acquire(results) } else { Pass::Nothing };
+            let pass =
+                if now >= deadline || self.has_min_bytes() { self.acquire(limits, results) } else { Pass::Nothing };
             let until = match pass {
                 Pass::Complete => return,
                 Pass::Pending => longer_deadline,
@@ -175,6 +177,9 @@ impl Fetch {
             // Skipping a long run of aborted batches wakes the fetch again and again.
             tokio::task::coop::consume_budget().await;
             now = tasks::now();
+            if pass == Pass::Nothing {
+                limits.arrived = context.node.clock.monotonic();
+            }
         }
     }
 
@@ -183,8 +188,8 @@ impl Fetch {
         self.min_bytes <= 1 || available.sum::<u64>() >= self.min_bytes.into()
     }
 
-    fn acquire(&self, results: &mut Results) -> Pass {
-        let (mut limits, mut pass) = (self.limits, Pass::Nothing);
+    fn acquire(&self, mut limits: FetchLimits, results: &mut Results) -> Pass {
+        let mut pass = Pass::Nothing;
         for (id, attachment) in &self.sources {
             let result = match attachment.fetch(&self.session, &limits) {
                 Ok(Fetched::Nothing) => continue,

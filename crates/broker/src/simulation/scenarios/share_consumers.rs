@@ -11,6 +11,7 @@ use super::{A, B, C, FOREVER_MS, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::clients::sharer::{self, DEAD_LETTERS, GROUP, GROUP_RESOURCE};
 use crate::simulation::clients::{admin, code};
 use crate::simulation::connection::Connection;
+use crate::simulation::integrity::{filled, flip};
 use crate::simulation::script::Cut;
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
@@ -303,5 +304,36 @@ fn share_fetch_is_throttled_and_counted() {
     let in_flight = r#"inflightmessagecount{group="queue",topic="t",partition="0"} 1"#;
     for line in [r#"recordacknowledgements_total{ackType="Accept"} 1"#, "sharesessionscount 1", in_flight] {
         assert!(page.contains(line), "{line} is not in {page}");
+    }
+}
+
+#[test]
+fn share_state_waits_for_the_fsync_of_its_records() {
+    let (world, mut member) = (&mut queue(&[], &[]), Member::new("one", A));
+    world.reassign(&[A]);
+    assert_eq!(member.fetch(world, &[]), "");
+    let request = wire::ProduceRequest { acks: 1, ..super::produce(&super::place(), super::batch("c"), None) };
+    let mut client = world.client("producer");
+    world.complete(async move { client.ask(11, &request).await }).unwrap();
+    let log = world.replica(A).unwrap().log().clone();
+    assert_eq!((member.fetch(world, &[]), log.synced_offset()), ("2-2#1".to_owned(), 2));
+    assert_eq!((member.fetch(world, &[(2, Accept)]), log.synced_offset()), (String::new(), 3));
+}
+
+#[test]
+fn corrupt_batch_header_does_not_make_a_share_group_skip_records() {
+    let (mut world, bits) = filled(&shape(1), &[A]);
+    world.set_configs(GROUP_RESOURCE, GROUP, &[EARLIEST]);
+    let (world, mut member) = (&mut world, Member::new("one", A));
+    let mut client = world.client("admin");
+    world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
+    for offset in 0..6 {
+        // The base offset, the control flag and the last offset delta.
+        for bit in [7 * 8 + 3, 22 * 8 + 5, 26 * 8 + 2] {
+            flip(world, A, 0, offset * bits + bit);
+            assert_eq!(member.fetch_with(world, &[], |it| it.max_bytes = 1), "CORRUPT_MESSAGE", "{offset}, bit {bit}");
+            flip(world, A, 0, offset * bits + bit);
+        }
+        assert_eq!(member.fetch_with(world, &[], |it| it.max_records = 1), format!("{offset}-{offset}#1"));
     }
 }
