@@ -93,7 +93,7 @@ pub(crate) struct Broker {
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
     pub(crate) selects_by_rack: bool,
     /// `vltava.coalescing.ms`.
-    pub(crate) coalescing: std::time::Duration,
+    pub(crate) coalescing: Duration,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) markers: Arc<MarkerWriter>,

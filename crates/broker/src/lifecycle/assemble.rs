@@ -206,7 +206,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         isr: Arc::new(isr),
         throttles,
         selects_by_rack: selects_by_rack(settings),
-        coalescing: crate::tasks::millis(settings.get_long("vltava.coalescing.ms")),
+        coalescing: tasks::millis(settings.get_long("vltava.coalescing.ms")),
         groups,
         transactions: Arc::new(transactions),
         markers,
