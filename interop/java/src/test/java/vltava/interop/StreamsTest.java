@@ -38,13 +38,14 @@ class StreamsTest {
     }
 
     /** Counts words through a repartition topic, as a member of a streams group. */
-    private static KafkaStreams countingWords(String application, Path state, String input, String output) {
+    private static KafkaStreams countingWords(String application, Path state, String input, String output, Map<String, String> more) {
         var builder = new StreamsBuilder();
         builder.<String, String>stream(input).flatMapValues(line -> List.of(line.split(" "))).groupBy((key, word) -> word)
                 .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts")).withKeySerde(Serdes.String()).withValueSerde(Serdes.Long()))
                 .toStream().mapValues(count -> Long.toString(count)).to(output);
         var settings = settings(application, state);
         settings.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, "streams");
+        settings.putAll(more);
         settings.remove(StreamsConfig.consumerPrefix("session.timeout.ms"));
         return new KafkaStreams(builder.build(), settings);
     }
@@ -116,8 +117,8 @@ class StreamsTest {
         String output = Broker.topic(PARTITIONS);
         String application = Broker.fresh("application");
         try (Admin admin = Broker.admin();
-                KafkaStreams first = countingWords(application, state.resolve("first"), input, output);
-                KafkaStreams second = countingWords(application, state.resolve("second"), input, output)) {
+                KafkaStreams first = countingWords(application, state.resolve("first"), input, output, Map.of());
+                KafkaStreams second = countingWords(application, state.resolve("second"), input, output, Map.of())) {
             first.start();
             countRound(input, output, 1);
             second.start();
@@ -127,6 +128,23 @@ class StreamsTest {
             countRound(input, output, 2);
             first.close();
             countRound(input, output, 3);
+        }
+    }
+
+    @Test
+    void a_static_member_of_a_streams_group_stays_across_a_restart(@TempDir Path state) throws Exception {
+        String input = Broker.topic(PARTITIONS);
+        String output = Broker.topic(PARTITIONS);
+        String application = Broker.fresh("application");
+        try (Admin admin = Broker.admin()) {
+            for (int round = 1; round <= 2; round++) {
+                try (KafkaStreams streams = countingWords(application, state, input, output, Map.of("group.instance.id", "fixed"))) {
+                    streams.start();
+                    countRound(input, output, round);
+                }
+                Broker.eventually("it is absent", () -> admin.describeStreamsGroups(List.of(application)).all().get().get(application),
+                        group -> group.members().stream().map(member -> member.memberEpoch()).toList().equals(List.of(-2)));
+            }
         }
     }
 
