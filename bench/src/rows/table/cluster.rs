@@ -174,6 +174,33 @@ pub const ROWS: &[Row] = &[
         MANY_PARTITIONS,
         cluster::Load::ManyPartitions { partitions: 10_000 },
     )),
+    row(
+        "cluster-queue",
+        "Eight share consumers accept a backlog of 100-byte records in 16 KB batches on one partition",
+        &[
+            higher("accepted per second of broker CPU", "records", Times(5.0), |leg| {
+                leg.records as f64 / leg.broker_cpu_seconds
+            }),
+            higher("throughput", "records/s", Nothing, |leg| leg.records as f64 / leg.seconds),
+        ],
+        cluster::Load::QueueThroughput,
+    ),
+    row(
+        "cluster-queue-latency",
+        "The same consumers receive 1,000 records a second, produced with acks=all and linger.ms=0",
+        &[
+            lower("produce to delivery p99", "µs", Times(3.0), |leg| leg.latency.p99_us),
+            lower("produce to delivery p50", "µs", Nothing, |leg| leg.latency.p50_us),
+            lower("CPU of all nodes", "µs/record", Nothing, broker_cpu_per_record),
+        ],
+        cluster::Load::QueueLatency,
+    ),
+    row(
+        "cluster-queue-kill",
+        "The same load while the partition's leader gets SIGKILL",
+        &[lower("longest pause in deliveries", "ms", Times(10.0), |leg| leg.longest_waits.vltava.as_secs_f64() * 1e3)],
+        cluster::Load::QueueFailover,
+    ),
 ];
 
 const ROLLING_RESTART: &[Figure] =
