@@ -1,7 +1,7 @@
 //! Counts a broker's user-space instructions for a fetch in a session with one active partition, under Callgrind.
 //!
 //! A cycle sends an incremental fetch, lets it park, and completes it with one record. Cycles without the fetch are
-//! subtracted. The median of several samples leaves out periodic work such as checkpoints.
+//! subtracted. The lower quartile of the samples leaves out periodic work, such as checkpoints of all partitions.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +14,6 @@ use crate::failure::{Failure, Within};
 use crate::raw::connection::Connection;
 use crate::raw::produce::{ProduceFrames, batch};
 use crate::raw::{fetch, topics};
-use crate::report::Spread;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
 use crate::servers::vltava::Vltava;
@@ -22,7 +21,7 @@ use crate::servers::{Program, Server};
 use crate::{loads, machine, tool};
 
 const TOPIC: &str = "wide";
-const SAMPLES: usize = 5;
+const SAMPLES: usize = 24;
 const CYCLES: u32 = 10;
 const TIME_TO_PARK: Duration = Duration::from_millis(20);
 const MAX_BYTES: i32 = 1 << 20;
@@ -76,12 +75,18 @@ fn per_fetch(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64,
         dumps += 1;
         total_of(&profile.with_extension(dumps.to_string()))
     };
-    let mut median = |fetches| {
-        let samples = (0..SAMPLES).map(|_| sample(fetches)).collect::<Result<Vec<_>, _>>()?;
-        Spread::of(samples.into_iter()).map(|it| it.median).ok_or_else(|| Failure::new("there is no sample"))
-    };
-    let without = median(false)?;
-    Ok((median(true)? - without) / f64::from(CYCLES))
+    let (mut without, mut with) = (Vec::new(), Vec::new());
+    for _ in 0..SAMPLES {
+        without.push(sample(false)?);
+        with.push(sample(true)?);
+    }
+    let quartile = |mut samples: Vec<f64>| *samples.select_nth_unstable_by(SAMPLES / 4, f64::total_cmp).1;
+    let count = (quartile(with) - quartile(without)) / f64::from(CYCLES);
+    if count > 0.0 {
+        Ok(count)
+    } else {
+        Err(Failure::new("periodic work hides the fetches; repeat on a quieter machine"))
+    }
 }
 
 fn total_of(dump: &Path) -> Result<f64, Failure> {

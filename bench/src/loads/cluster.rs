@@ -136,13 +136,13 @@ impl Load {
         match self {
             Load::Idle => rounds.repeat(|| idle(leg.cluster)),
             Load::Produce(shape) => {
-                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration))?;
+                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration, 0))?;
                 rounds.repeat(|| throughput_in_parts(leg, &shape))
             }
             Load::PerfTest(shape) => {
-                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration))?;
+                leg.warm_up(rounds, |leg, duration| throughput(leg, &shape, duration, 0))?;
                 rounds.repeat(|| {
-                    let own = leg.with_topic(&NODE_IDS, |leg| throughput(leg, &shape, leg.duration))?;
+                    let own = leg.with_topic(&NODE_IDS, |leg| throughput(leg, &shape, leg.duration, pages::MOST))?;
                     leg.with_topic(&NODE_IDS, |leg| perf_test::run(leg, &shape, own))
                 })
             }
@@ -230,7 +230,7 @@ fn idle(cluster: &Cluster) -> Result<Measurement, Failure> {
 fn throughput_in_parts(leg: &mut Leg<'_>, shape: &Shape) -> Result<Measurement, Failure> {
     let (mut sum, mut stolen_seconds) = (Measurement::default(), 0.0);
     while let Ok(left) = Duration::try_from_secs_f64(leg.duration.as_secs_f64() - sum.seconds) {
-        let part = leg.with_topic(&NODE_IDS, |leg| throughput(leg, shape, left))?;
+        let part = leg.with_topic(&NODE_IDS, |leg| throughput(leg, shape, left, pages::MOST))?;
         sum.seconds += part.seconds;
         sum.bytes += part.bytes;
         sum.broker_cpu_seconds += part.broker_cpu_seconds;
@@ -239,11 +239,11 @@ fn throughput_in_parts(leg: &mut Leg<'_>, shape: &Shape) -> Result<Measurement, 
     Ok(Measurement { stolen_share: stolen_seconds / sum.seconds, ..sum })
 }
 
-fn throughput(leg: &Leg<'_>, shape: &Shape, duration: Duration) -> Result<Measurement, Failure> {
+fn throughput(leg: &Leg<'_>, shape: &Shape, duration: Duration, ballast: u64) -> Result<Measurement, Failure> {
     let mut connection = leg.cluster.connect(NODE_IDS[0])?;
     let mut load = produce::Load::replicated(&leg.topic, shape, REPLICAS)?;
     let primed = load.prime(&mut connection)?;
-    load.use_ballast(Ballast::take_on(leg.scratch.directory(), pages::MOST).within("holding pages")?);
+    load.use_ballast(Ballast::take_on(leg.scratch.directory(), ballast).within("holding pages")?);
     let meter = leg.meter()?;
     let sent = load.run(&mut connection, Limit { duration, bytes: pages::MOST / REPLICAS })?;
     let usage = meter.stop()?;
