@@ -141,8 +141,14 @@ impl Drop for Release {
 fn a_blocked_follower_write_does_not_delay_the_partitions_of_other_fetchers() {
     let [small, large] = [2, 8]
         .map(|count| tokio::runtime::Builder::new_multi_thread().worker_threads(count).enable_all().build().unwrap());
-    let leader = small.block_on(Server::start(options(Disk::memory(), &[]))).unwrap();
-    let controller = leader.addresses().iter().find(|(name, _)| name == "CONTROLLER").unwrap().1;
+    // A controller advertises its configured port, so that cannot be 0. Another test may take the free port first.
+    let started = (0..5).find_map(|_| {
+        let controller = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}");
+        let leader = small.block_on(Server::start(options(Disk::memory(), &[("listeners", listeners.as_str())])));
+        Some((leader.ok()?, controller))
+    });
+    let (leader, controller) = started.expect("the leader starts");
     let (disk, voters) = (SimulatedDisk::new(0), format!("{}@{controller}", leader.node_id()));
     let set = [
         ("process.roles", "broker"),
@@ -153,7 +159,7 @@ fn a_blocked_follower_write_does_not_delay_the_partitions_of_other_fetchers() {
     let options = options(disk.disk(), &set);
     let format = Format { cluster_id: leader.cluster_id().to_owned(), ..Format::default() };
     format.run(&options.disk, &options.settings, &options.clock).unwrap();
-    let follower = large.block_on(Server::start(options)).unwrap();
+    let follower = large.block_on(tasks::timeout(Duration::from_secs(90), Server::start(options))).unwrap().unwrap();
     small.block_on(async {
         let mut client = create_topic(&leader, &[leader.node_id(), 7]).await;
         let log_end = |number| Some(follower.node.broker().partitions.topic("t")?.partition(number)?.log_end());
