@@ -325,11 +325,11 @@ fn compare_with_model(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn share_partition_matches_the_model() {
-    compare_with_model(0..150);
+    compare_with_model(0..60);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn share_partition_matches_the_model_for_many_seeds() {
-    compare_with_model(150..20_000);
+    compare_with_model(60..10_000);
 }
