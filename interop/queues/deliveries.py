@@ -4,6 +4,7 @@ import os
 import random
 from collections.abc import Callable
 from contextlib import ExitStack
+from typing import Any
 
 from brokers import Cluster
 from servers import TIMEOUT_SECONDS, VLTAVA, wait_for
@@ -54,13 +55,17 @@ class Load:
         self.sent = 0
         self.stored: set[str] = set()
 
+    def confirm(self, error: object, record: Any) -> None:
+        if error is None:
+            self.stored.add(record.value().decode())
+
     def send(self) -> set[str]:
         values = set()
         for action in self.chance.choices(["accept", "retry", "reject", "fail"], [30, 3, 2, 1], k=6):
             self.sent += 1
             values.add(value := f"{action}-{self.sent}")
             self.producer.produce(self.queue.name, value, partition=self.sent % self.queue.partitions,
-                                  on_delivery=lambda error, _, value=value: error or self.stored.add(value))
+                                  on_delivery=self.confirm)
         self.producer.poll(0)
         return values
 
