@@ -7,24 +7,14 @@ use std::process::Command;
 use crate::failure::{Failure, Within};
 
 /// The version that Vltava is measured against.
-pub const KAFKA_VERSION: &str = "4.3.1";
+pub const KAFKA_VERSION: &str = "4.4.0";
 /// Where the jars are kept, outside version control.
-pub const DEFAULT_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.cache/kafka-libs");
+pub const DEFAULT_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.cache/kafka-4.4.0");
 
 const LOG4J_VERSION: &str = "2.25.1";
 const GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
-const KAFKA: [&str; 9] = [
-    "kafka_2.13",
-    "kafka-tools",
-    "trogdor",
-    "connect-runtime",
-    "connect-json",
-    "connect-file",
-    "connect-mirror",
-    "kafka-streams-examples",
-    "kafka-examples",
-];
+const KAFKA: [&str; 2] = ["kafka_2.13", "kafka-tools"];
 /// Kafka only compiles against a logging backend; it brings none.
 const LOG4J: [&str; 3] = ["log4j-slf4j-impl", "log4j-core", "log4j-1.2-api"];
 
@@ -85,7 +75,7 @@ mod tests {
     fn pom_names_every_artifact_with_its_version() {
         let pom = pom_text();
         assert_eq!(pom.matches("<dependency>").count(), KAFKA.len() + LOG4J.len());
-        assert!(pom.contains("<artifactId>kafka_2.13</artifactId><version>4.3.1</version>"));
+        assert!(pom.contains("<artifactId>kafka_2.13</artifactId><version>4.4.0</version>"));
         assert!(pom.contains("<artifactId>log4j-core</artifactId><version>2.25.1</version>"));
     }
 }

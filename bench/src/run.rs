@@ -65,7 +65,7 @@ pub struct Options {
     /// A Python that has confluent-kafka, for the rows with librdkafka; without this, one is installed into bench/.cache.
     #[arg(long)]
     python: Option<PathBuf>,
-    /// The jars of Apache Kafka; without this they are fetched from Maven Central (about 127 MB), once.
+    /// The jars of Apache Kafka; without this they are fetched from Maven Central, once.
     #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
     kafka_libs: PathBuf,
     /// Measures Vltava without Kafka: figures, no ratios.
