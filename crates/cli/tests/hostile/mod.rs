@@ -22,6 +22,7 @@ mod peers;
 mod quorum;
 mod repeated;
 mod settings;
+mod share_groups;
 mod share_records;
 mod stage;
 mod tokens;
@@ -43,8 +44,9 @@ const TABLE: &[&[Row]] = &[
     administration::ROWS,
     logins::ROWS,
 ];
-/// These need certificates, tokens, files and listeners that the test has made, or depend on the epochs of a new node.
-const OWN: &[&[Row]] = &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS];
+/// These need certificates, tokens, files and listeners that the test has made, or depend on the state of a new node.
+const OWN: &[&[Row]] =
+    &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS, share_groups::ROWS];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {

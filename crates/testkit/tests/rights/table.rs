@@ -13,7 +13,7 @@ use types::ErrorCode::{
 use wire::ApiKey;
 
 use super::question::Question;
-use super::requests::{access, cluster, configs, groups, records, share_records, topics, transactions};
+use super::requests::{access, cluster, configs, groups, records, share_groups, share_records, topics, transactions};
 use super::things::Things;
 
 /// A request, and the rights that it takes.
@@ -202,6 +202,42 @@ rows! {
     }
     DeleteGroups (groups::delete) {
         Delete Group => Refused(1, GroupAuthorizationFailed),
+    }
+
+    ShareGroupHeartbeat (share_groups::heartbeat) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+        Describe Topic => Refused(1, TopicAuthorizationFailed),
+    }
+    ShareGroupDescribe (share_groups::describe) {
+        Describe Group => Refused(1, GroupAuthorizationFailed),
+    }
+    DescribeShareGroupOffsets (share_groups::describe_offsets) {
+        Describe Group => Refused(1, GroupAuthorizationFailed),
+        Describe Topic => Refused(2, TopicAuthorizationFailed),
+    }
+    AlterShareGroupOffsets (share_groups::alter_offsets) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+    }
+    DeleteShareGroupOffsets (share_groups::delete_offsets) {
+        Delete Group => Refused(1, GroupAuthorizationFailed),
+    }
+    InitializeShareGroupState (share_groups::initialize_state) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    ReadShareGroupState (share_groups::read_state) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    WriteShareGroupState (share_groups::write_state) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    DeleteShareGroupState (share_groups::delete_state) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    ReadShareGroupStateSummary (share_groups::read_summary) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    FindCoordinator (share_groups::find_coordinator) {
+        ClusterAction Cluster => Refused(1, ClusterAuthorizationFailed),
     }
 
     FindCoordinator (transactions::find_coordinator) {

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod configs;
 pub mod groups;
 pub mod records;
+pub mod share_groups;
 pub mod share_records;
 pub mod topics;
 pub mod transactions;
