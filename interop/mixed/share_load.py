@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
+
 from members import vltava
 from nodes import TIMEOUT_SECONDS, CheckError, eventually, expect
 
