@@ -91,6 +91,9 @@ public class Application {
         consumer.subscribe(List.of(topic));
         while (true) {
             for (var record : consumer.poll(Duration.ofSeconds(1))) {
+                if (record.key() == null) {
+                    continue;
+                }
                 long id = 0;
                 for (int at = 0; at < ID_DIGITS; at++) {
                     id = id * 10 + record.value()[ID_AT + at] - '0';

@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 // The library comes from confluent-kafka's wheel, which has no header. These declarations are part of its stable ABI.
-struct message { int error; void *topic; int32_t partition; char *value; size_t length; };
+struct message { int error; void *topic; int32_t partition; char *value; size_t length; char *key; };
 enum { PRODUCER = 0, CONSUMER = 1, ANY_PARTITION = -1, COPY = 2 };
 void *rd_kafka_conf_new(void);
 int rd_kafka_conf_set(void *, const char *, const char *, char *, size_t);
@@ -74,7 +74,7 @@ static void *consume(void *argument) {
     for (struct group *group = argument;;) {
         struct message *message = rd_kafka_consumer_poll(group->consumer, 1000);
         if (!message) continue;
-        if (!message->error) {
+        if (!message->error && message->key) {
             require(message->length > ID_AT + ID_DIGITS, "a record is truncated");
             long number = atol(message->value + ID_AT) - first;
             require(number >= 0 && number < count && !group->waits[number], "a group read a record twice");

@@ -4,17 +4,18 @@
 //! fixed schedule. It pauses while half a second's records are unread, so an overload leaves no long queue. It stops
 //! 200 ms after the schedule's end, or once the p99 must exceed a `LIMIT` other than 0. It prints `done` when both groups
 //! have read each record once. It then prints the records sent, and the p50 and p99 from a record's scheduled time to
-//! its consumption. Times are in microseconds.
+//! its consumption. Times are in microseconds. Records without a key are ignored.
 
 use std::time::{Duration, Instant};
 
-use super::many_partitions::replicas;
+use super::many_partitions::{replicas, write_to_each};
 use super::producers::Client;
 use super::rate_search::{self, MAX_P99_US};
 use super::{Leg, Rounds, TOPIC_SETTINGS, backlog};
 use crate::failure::Failure;
 use crate::leg::{Latency, Measurement};
 use crate::machine;
+use crate::raw::cluster::wait_until;
 use crate::raw::topics;
 use crate::servers::cluster::NODE_IDS;
 use crate::tool::Tool;
@@ -78,6 +79,23 @@ pub fn run(leg: &Leg<'_>, load: Application, rounds: &mut Rounds) -> Result<(), 
     leg.delete_topic(true)
 }
 
+/// Each node leads a third of the partitions. Each gets a record, so that all replicas have their files before the load.
+fn create_topic(leg: &Leg<'_>, load: Application) -> Result<(), Failure> {
+    let led_by = |id: i32| (id - 1) * load.partitions / 3..id * load.partitions / 3;
+    let placement: Vec<_> = NODE_IDS.into_iter().flat_map(|id| led_by(id).map(move |it| replicas(id, it))).collect();
+    let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
+    topics::create_placed(&mut leg.cluster.connect(NODE_IDS[0])?, &leg.topic, &placement, settings)?;
+    leg.await_full_isr()?;
+    NODE_IDS.into_iter().try_for_each(|id| {
+        let mut written = Ok(());
+        let waited = wait_until("all partitions accept records", || {
+            written = write_to_each(leg, id, &leg.topic, led_by(id));
+            Ok(written.is_ok())
+        });
+        written.and(waited)
+    })
+}
+
 struct Running<'a> {
     leg: &'a Leg<'a>,
     program: Tool,
@@ -85,11 +103,7 @@ struct Running<'a> {
 
 impl<'a> Running<'a> {
     fn start(leg: &'a Leg<'a>, load: Application) -> Result<Running<'a>, Failure> {
-        let placement: Vec<_> =
-            (0..load.partitions).zip(NODE_IDS.iter().cycle()).map(|(number, id)| replicas(*id, number)).collect();
-        let settings = if load.scenario == Scenario::PastRetention { &RETENTION_SETTINGS[..] } else { &TOPIC_SETTINGS };
-        topics::create_placed(&mut leg.cluster.connect(NODE_IDS[0])?, &leg.topic, &placement, settings)?;
-        leg.await_full_isr()?;
+        create_topic(leg, load)?;
         let directory = leg.scratch.directory();
         let mut command = leg.programs()?.application_command(load.client, directory)?;
         command.args([

@@ -3,6 +3,7 @@
 //! Each node leads one topic, and every partition has a record. The killed node is not restarted, and the topics are not
 //! deleted, so this load must be the last one on a cluster.
 
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,7 @@ pub fn run(leg: &mut Leg<'_>, partitions: u32) -> Result<Measurement, Failure> {
         topics::create_placed(&mut leg.cluster.connect(leader)?, &topic_of(leader), &placement, &TOPIC_SETTINGS)?;
     }
     for leader in NODE_IDS {
-        write_to_each(leg, leader, &topic_of(leader), per_topic)?;
+        write_to_each(leg, leader, &topic_of(leader), 0..per_topic)?;
     }
     thread::sleep(SETTLING);
     let measurement = idle(leg.cluster)?;
@@ -56,14 +57,15 @@ pub(super) fn replicas(leader: i32, partition: i32) -> [i32; 3] {
     replicas
 }
 
-fn write_to_each(leg: &Leg<'_>, leader: i32, topic: &str, partitions: i32) -> Result<(), Failure> {
+/// Writes one record without a key to each of these partitions of a leader.
+pub(super) fn write_to_each(leg: &Leg<'_>, leader: i32, topic: &str, partitions: Range<i32>) -> Result<(), Failure> {
     let mut connection = leg.cluster.connect(leader)?;
     wait_until("every ISR has all replicas", || {
         Ok(requests::partitions(&mut connection, topic)?.iter().all(|it| it.isr.len() == NODE_IDS.len()))
     })?;
     let batch = batch(100, 0, now_ms())?;
-    for first in (0..partitions).step_by(PARTITIONS_PER_REQUEST as usize) {
-        let range = first..partitions.min(first + PARTITIONS_PER_REQUEST);
+    for first in partitions.clone().step_by(PARTITIONS_PER_REQUEST as usize) {
+        let range = first..partitions.end.min(first + PARTITIONS_PER_REQUEST);
         let mut request = ProduceFrames::to(topic, range, &batch, Acks::All, 1)?;
         request.send(&mut connection, 1)?;
         request.take_answer(&mut connection)?;
