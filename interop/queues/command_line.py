@@ -30,7 +30,7 @@ def check_page(nodes: Cluster, report: Callable[[str], None]) -> None:
 
 def reject(queue: Queue, count: int) -> None:
     before = len(queue.records("dlq."))
-    queue.run(f"consume {queue.name} --share --group {queue.name} --follow --count {count} --ack reject")
+    queue.run(f"consume {queue.name} --share --group {queue.name} --follow --count {count} --ack reject --json")
     wait_for("the dead letters", lambda: len(queue.records("dlq.")) == before + count)
 
 

@@ -57,7 +57,7 @@ class Queue:
         """Runs `vltava` with `text` as its input. It must succeed, or fail with a message that contains `error`."""
         done = subprocess.run([VLTAVA, *line.split(), "--bootstrap-server", self.nodes.bootstrap], input=text,
                               capture_output=True, text=True, check=False, timeout=TIMEOUT_SECONDS)
-        expect((done.returncode != 0) == bool(error) and error in done.stderr,
+        expect((done.returncode != 0) == bool(error) and error in done.stderr + done.stdout,
                f"vltava {line} exited with {done.returncode}: {done.stdout}{done.stderr}")
         return done.stdout
 
