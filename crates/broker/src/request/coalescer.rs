@@ -36,6 +36,8 @@ struct State {
     held: Vec<Arc<Partition>>,
     held_bytes: usize,
     held_until: Option<Instant>,
+    /// The requests whose timers end the hold. `held` also has the partitions of requests without a timer.
+    timers: u32,
 }
 
 /// A request that waits for followers.
@@ -57,6 +59,7 @@ impl Coalescer {
         let until = state.held_until.unwrap_or(now + limit);
         let expects_more = state.score >= STREAMING_SCORE && gap < 2 * limit && state.in_flight < MAX_IN_FLIGHT;
         state.held_until = (expects_more && state.held_bytes < MAX_BYTES && now < until).then_some(until);
+        state.timers = if state.held_until.is_some() { state.timers + 1 } else { 0 };
         InFlight { coalescer: self, held_until: state.held_until }
     }
 
@@ -74,7 +77,7 @@ impl Coalescer {
 
 impl State {
     fn release(&mut self) {
-        (self.held_until, self.held_bytes) = (None, 0);
+        (self.held_until, self.held_bytes, self.timers) = (None, 0, 0);
         std::mem::take(&mut self.held).iter().for_each(|partition| partition.wake_followers());
     }
 }
@@ -93,8 +96,42 @@ impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         let mut state = self.coalescer.0.lock();
         (state.in_flight, state.last_event) = (state.in_flight - 1, Some(crate::tasks::now()));
-        if state.in_flight == 0 {
+        // A request can complete before its timer, for example when another producer wakes its followers.
+        if state.held_until == self.held_until {
+            state.timers = state.timers.saturating_sub(1);
+        }
+        if state.timers == 0 {
             state.release();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn every_hold_has_a_request_whose_timer_ends_it() {
+        let (coalescer, random) = (Coalescer::default(), runtime::Random::seeded(1));
+        let below = |limit: usize| random.next_u64() as usize % limit;
+        let (mut requests, mut holds) = (Vec::<InFlight<'_>>::new(), 0);
+        for step in 0..2_000 {
+            tokio::time::advance(Duration::from_micros([0, 500, 500, 5_000][below(4)])).await;
+            let now = crate::tasks::now();
+            for request in requests.iter_mut().filter(|it| it.held_until.is_some_and(|until| until <= now)) {
+                request.release();
+            }
+            let index = below(6);
+            if index < requests.len() {
+                requests.swap_remove(index);
+            } else {
+                requests.extend((0..=below(2)).map(|_| coalescer.begin(100, Duration::from_millis(2))));
+                coalescer.written(std::iter::empty());
+            }
+            let until = coalescer.0.lock().held_until;
+            assert!(until.is_none() || requests.iter().any(|it| it.held_until == until), "step {step}");
+            holds += usize::from(until.is_some());
+        }
+        assert!(holds > 50, "{holds}");
     }
 }
