@@ -46,6 +46,7 @@ mod share_partitions;
 #[cfg(test)]
 mod simulation;
 mod tasks;
+mod telemetry;
 
 pub use format::{DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers};
 pub use format_scram::scram_user;

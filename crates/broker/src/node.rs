@@ -35,6 +35,7 @@ use crate::quotas::{Connections, Quotas, Throttles};
 use crate::scrub::Scrubber;
 use crate::share_partitions::SharePartitions;
 use crate::tasks::{self, Watched};
+use crate::telemetry::Telemetry;
 
 /// A request may wait so long at the most, whatever it says.
 const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3_600);
@@ -106,6 +107,7 @@ pub(crate) struct Broker {
     pub(crate) scrubber: Arc<Scrubber>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) telemetry: Telemetry,
     /// `fetch.max.bytes`.
     pub(crate) max_fetch_bytes: i32,
     pub(crate) producer_ids: ProducerIds,

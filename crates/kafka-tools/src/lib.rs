@@ -6,6 +6,7 @@
 mod acls;
 mod arguments;
 mod broker_api_versions;
+mod client_metrics;
 mod cluster;
 mod configs;
 mod connect;
@@ -74,6 +75,7 @@ macro_rules! tools {
 tools! {
     "kafka-acls" acls::Acls,
     "kafka-broker-api-versions" broker_api_versions::BrokerApiVersions,
+    "kafka-client-metrics" client_metrics::ClientMetrics,
     "kafka-cluster" cluster::Cluster,
     "kafka-configs" configs::Configs,
     "kafka-console-consumer" console_consumer::ConsoleConsumer,

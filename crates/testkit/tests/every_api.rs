@@ -150,6 +150,9 @@ async fn every_version_of_every_api_is_answered() {
         DescribeUserScramCredentialsRequest,
         AlterUserScramCredentialsRequest,
     );
+    // They are advertised only while a subscription exists.
+    let telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(|api| (api.code(), 0..=0));
+    exercise_all!(broker.address(), &telemetry, GetTelemetrySubscriptionsRequest, PushTelemetryRequest);
     // It is advertised only to Vltava's own client.
     exercise::<wire::DescribeActivityRequest>(broker.address(), &[(ApiKey::DescribeActivity.code(), 0..=0)]).await;
     exercise_tamed::<wire::FetchRequest>(broker.address(), &served, |request| request.max_wait_ms = 0).await;

@@ -110,7 +110,7 @@ type Layers = &'static [&'static [&'static str]];
 const BROKER: Layers = &[
     &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
     &["cluster", "partition"],
-    &["activity", "peers", "directories", "fetch_sessions"],
+    &["activity", "peers", "directories", "fetch_sessions", "telemetry"],
     &["kraft", "log_manager"],
     &["controller_link", "detector", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
@@ -175,7 +175,7 @@ const KAFKA_TOOLS: Layers = &[
     &["arguments", "exceptions", "formatter"],
     &["consumer_groups", "features", "server"],
     &["streams_application_reset"],
-    &["acls", "broker_api_versions", "cluster", "configs", "connect", "console_consumer", "console_producer",
+    &["acls", "broker_api_versions", "client_metrics", "cluster", "configs", "connect", "console_consumer", "console_producer",
       "consumer_perf_test", "delegation_tokens", "delete_records", "dump_log", "get_offsets", "groups",
       "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test", "reassign_partitions", "storage",
       "streams_groups", "topics", "transactions"],

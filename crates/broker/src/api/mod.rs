@@ -21,6 +21,7 @@ pub(crate) mod security;
 mod serve;
 pub(crate) mod share_groups;
 pub(crate) mod share_records;
+mod telemetry;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -134,6 +135,8 @@ rows! {
     ListTransactions => local(transactions::list_transactions::handle),
     AllocateProducerIds => local(controller::allocate_producer_ids::handle),
     ControllerRegistration => local(controller::controller_registration::handle),
+    GetTelemetrySubscriptions => local(telemetry::get_subscriptions),
+    PushTelemetry => local(telemetry::push),
     AssignReplicasToDirs => local(controller::assign_replicas_to_dirs::handle),
     ListConfigResources => local(configs::list_config_resources::handle),
     ConsumerGroupHeartbeat => pipelined(groups::consumer_group_heartbeat::handle),

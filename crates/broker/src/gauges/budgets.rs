@@ -17,6 +17,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         ("offsets", offsets, "vltava.offset.memory.bytes"),
         ("transactions", transactions, "vltava.transaction.memory.bytes"),
         ("shares", node.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
+        ("telemetry", node.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
         ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
         ("indexes", node.memory.logs.index_bytes() + node.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
         ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),

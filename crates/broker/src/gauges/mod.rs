@@ -65,6 +65,7 @@ impl Printer {
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
             broker.share_partitions.print(page);
+            broker.telemetry.print(&node.cluster.image(), now, page);
             self.rates.print(
                 "kafka_server_leaderreplication_byte_rate",
                 &[],

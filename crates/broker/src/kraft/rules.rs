@@ -12,6 +12,7 @@ use security::sasl::Mechanism;
 use types::{ErrorCode, Str};
 
 use crate::live_config::{LiveConfig, in_file};
+use crate::telemetry::Subscription;
 
 /// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
 const LONGEST_DEFAULT: usize = 512;
@@ -87,6 +88,9 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
 
 impl ConfigRules for KeyTable {
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
+        if resource.kind == ResourceType::CLIENT_METRICS {
+            return Subscription::parse(&resource.name, configs).map(drop);
+        }
         let refused = |error: ConfigError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
         let Some(scope) = scope_of(resource.kind) else {
             let message = "configs of this resource type cannot be altered";
@@ -128,6 +132,9 @@ impl ConfigRules for KeyTable {
     }
 
     fn is_list(&self, kind: ResourceType, name: &str) -> bool {
+        if kind == ResourceType::CLIENT_METRICS {
+            return Subscription::is_list(name);
+        }
         let key = scope_of(kind).and_then(|scope| config::find(scope, name));
         key.is_some_and(|key| key.kind == config::Kind::List)
     }

@@ -46,6 +46,7 @@ use crate::quotas::{Connections, Quotas, Throttles};
 use crate::scrub::Scrubber;
 use crate::share_partitions::{SharePartitions, ShareParts};
 use crate::tasks::{self, Group, Watched};
+use crate::telemetry::Telemetry;
 
 /// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
@@ -233,6 +234,10 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
         moves,
         max_fetch_bytes: settings.get_int("fetch.max.bytes"),
+        telemetry: Telemetry::new(
+            (settings.get_int("telemetry.max.bytes") as u64).min(node.memory.work.large().unpacked()),
+            settings.get_long("vltava.telemetry.memory.bytes") as usize,
+        ),
         fetch_sessions: FetchSessions::new(
             settings.get_int("max.incremental.fetch.session.cache.slots").max(0) as usize,
             settings.get_int("vltava.max.fetch.session.partitions") as usize,

@@ -88,6 +88,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
         log_memory::forget_producers(node);
+        node.broker.iter().for_each(|it| it.telemetry.expire(&node.cluster.image(), node.clock.monotonic()));
         node.broker.iter().for_each(|broker| broker.groups.counted().decisions.warn_of_memory());
     });
 

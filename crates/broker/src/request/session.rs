@@ -171,6 +171,10 @@ impl Session {
         self.software.get().map(Introduced::name)
     }
 
+    pub(crate) fn software_version(&self) -> Option<&str> {
+        self.software.get().map(|it| it.version().as_str())
+    }
+
     /// True for librdkafka and its bindings.
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.software().is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))
@@ -271,6 +275,11 @@ impl Session {
     /// From where.
     pub(crate) fn host(&self) -> IpAddr {
         self.info.peer.ip()
+    }
+
+    /// The client's source port.
+    pub(crate) fn port(&self) -> u16 {
+        self.info.peer.port()
     }
 }
 

@@ -207,10 +207,10 @@ pub const ROWS: &[Row] = &[
         Creation { principal: "alice".into(), ..rule() }
     )
     .await),
-    row!("metrics of a client, which nobody has asked for", "closed", kafka("answered"), async |it: &Stage| {
+    row!("metrics of a client, which nobody has asked for", "answered", async |it: &Stage| {
         it.compact_request(PUSH_TELEMETRY, 0, &[&[0; 20][..], &[0, 0, 1, 0]].concat()).await
     }),
-    row!("a thousand times what metrics a client should send", "closed", kafka("NONE"), async |it: &Stage| {
+    row!("a thousand times what metrics a client should send", "NONE", async |it: &Stage| {
         let mut client = it.connect().await;
         let mut seen = Vec::new();
         for _ in 0..1_000 {
@@ -220,7 +220,7 @@ pub const ROWS: &[Row] = &[
         seen.dedup();
         seen.join(", ")
     }),
-    row!("metrics that unpack to 128 MiB", "closed", kafka("UNKNOWN_SUBSCRIPTION_ID"), async |it: &Stage| {
+    row!("metrics that unpack to 128 MiB", "UNKNOWN_SUBSCRIPTION_ID", async |it: &Stage| {
         let request = PushTelemetryRequest {
             client_instance_id: Uuid::from_bytes([7; 16]),
             subscription_id: 77,
@@ -230,12 +230,27 @@ pub const ROWS: &[Row] = &[
         };
         it.ask(0, &request, |answer| answer.error_code).await
     }),
+    row!("client metrics of 2 MiB", "TELEMETRY_TOO_LARGE", async |it: &Stage| push(it, 0, 2 << 20).await),
+    row!("client metrics in codec 9", "UNSUPPORTED_COMPRESSION_TYPE", async |it: &Stage| push(it, 9, 1).await),
     row!("partitions from number -1 on", "INVALID_REQUEST", async |it: &Stage| {
         let cursor = partitions::Cursor { topic_name: TOPIC.into(), partition_index: -1, ..Default::default() };
         describe(it, Some(cursor)).await
     }),
     row!("partitions, but -1 of them", "NONE", async |it: &Stage| describe(it, None).await),
 ];
+
+/// Pushes zeros with a valid subscription id.
+async fn push(stage: &Stage, compression_type: i8, bytes: usize) -> String {
+    let subscription = stage.connect().await.ask(0, &GetTelemetrySubscriptionsRequest::default()).await;
+    let request = PushTelemetryRequest {
+        client_instance_id: subscription.client_instance_id,
+        subscription_id: subscription.subscription_id,
+        compression_type,
+        metrics: vec![0_u8; bytes].into(),
+        ..Default::default()
+    };
+    stage.ask(0, &request, |response| response.error_code).await
+}
 
 fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> topics::Topic {
     topics::Topic { name: name.into(), num_partitions, replication_factor, ..Default::default() }

@@ -2,6 +2,7 @@
 
 mod support;
 
+mod client_metrics;
 mod cluster;
 mod connect;
 mod every_route;

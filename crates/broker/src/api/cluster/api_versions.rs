@@ -10,7 +10,7 @@ use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
 use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, Request, UnregisterControllerRequest};
 
-use crate::api::ROWS;
+use crate::api::{ROWS, telemetry};
 use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
 use crate::request::{Context, Outcome};
 
@@ -44,6 +44,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .iter()
             .filter(|row| row.is_served_on(context.session.is_for_controllers()))
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
+            .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))
             .chain([range_of::<UnregisterControllerRequest>()])
             .collect(),

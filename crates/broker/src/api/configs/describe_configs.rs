@@ -20,6 +20,7 @@ use crate::api::once::once;
 use crate::live_config::{LiveConfig, set_for};
 use crate::memory::NAMED_BYTES;
 use crate::request::Context;
+use crate::telemetry::Subscription;
 
 /// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
 const UNSET_GROUPS: usize = 10_000;
@@ -115,7 +116,12 @@ fn describe(
             }
             names(Scope::Group).filter_map(|name| config::resolve_group(name, &set, &layers)).collect()
         }
-        ResourceType::CLIENT_METRICS => Vec::new(),
+        ResourceType::CLIENT_METRICS if asked.resource_name.is_empty() => {
+            return Err((ErrorCode::InvalidRequest, "a client metrics subscription needs a name".into()));
+        }
+        ResourceType::CLIENT_METRICS => {
+            Subscription::describe(&set_for(&image, &resource)).into_iter().filter(|it| wanted(&it.name)).collect()
+        }
         _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),
     };
     Ok(resolved.into_iter().map(|resolved| told(context, resolved, request)).collect())

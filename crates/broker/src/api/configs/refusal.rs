@@ -50,12 +50,11 @@ pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -
 /// Can this configuration be changed through the controller?
 pub(super) fn check_alterable(kind: ResourceType) -> Result<(), Refused> {
     match kind {
-        ResourceType::TOPIC | ResourceType::BROKER | ResourceType::GROUP => Ok(()),
+        ResourceType::TOPIC | ResourceType::BROKER | ResourceType::GROUP | ResourceType::CLIENT_METRICS => Ok(()),
         ResourceType::BROKER_LOGGER => Err((
             ErrorCode::InvalidRequest,
             "AlterConfigs cannot change log levels: use IncrementalAlterConfigs".into(),
         )),
-        ResourceType::CLIENT_METRICS => Err((ErrorCode::InvalidRequest, "client metrics are not supported".into())),
         _ => Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     }
 }

@@ -1,10 +1,11 @@
 //! DescribeActivity (10000), version 0: Vltava's own API for the web console. `wire/schema/protocol.txt` describes the
 //! sections.
 //!
-//! Authorization: Describe on the cluster for status, history, clients, denials, events and open transactions. Topics
-//! and groups without Describe are omitted, and so are the committed offsets of such topics.
+//! Authorization: Describe on the cluster for status, history, clients and their metrics, denials, events and open
+//! transactions. Topics and groups without Describe are omitted, and so are the committed offsets of such topics.
 
 mod alerts;
+mod client_metrics;
 mod groups;
 mod page;
 mod topics;
@@ -24,6 +25,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     let needs_cluster = request.include_status
         || request.include_history
         || request.include_clients
+        || client_metrics::is_requested(&request)
         || request.include_denials
         || request.include_events
         || request.include_open_transactions;
@@ -50,6 +52,9 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.include_clients {
         (response.client_count, response.clients) = clients(node, &selection);
     }
+    if client_metrics::is_requested(&request) {
+        response.unknown_tags = client_metrics::tags(node, &request);
+    }
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }
@@ -75,6 +80,7 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let rows = [
         (request.include_topics, Selection::rows(request).min(image.topic_count())),
         (request.include_replicas || request.include_open_transactions, image.partition_count()),
+        (client_metrics::is_requested(request), 4 * client_metrics::MAX_BYTES / NAMED_BYTES),
         (request.include_clients, node.activity.clients.connection_count()),
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();

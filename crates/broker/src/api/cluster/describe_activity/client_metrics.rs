@@ -1,0 +1,49 @@
+//! The series that clients have pushed. A request asks for them with an empty tagged field. The response has a JSON
+//! object under the same tag: the `series` that contain every word of the filter, and `is_complete`.
+
+use serde_json::json;
+use wire::{DescribeActivityRequest, UnknownTags};
+
+use super::page::Selection;
+use crate::node::Node;
+
+/// The console's `clients/metrics.rs` has the same number.
+const TAG: u32 = 10_050;
+/// No further series is added to a response of this size.
+pub(super) const MAX_BYTES: usize = 1024 * 1024;
+const MAX_FILTER_WORDS: usize = 16;
+
+pub(super) fn is_requested(request: &DescribeActivityRequest) -> bool {
+    request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == TAG)
+}
+
+pub(super) fn tags(node: &Node, request: &DescribeActivityRequest) -> UnknownTags {
+    let words: Vec<String> = request.filter.split_whitespace().take(MAX_FILTER_WORDS).map(str::to_lowercase).collect();
+    let (mut rows, mut bytes, mut is_complete) = (Vec::<String>::new(), 0, true);
+    let reports = node.broker().telemetry.reports(&node.cluster.image(), node.clock.monotonic());
+    'reports: for report in &reports {
+        let [client_id, instance_id, principal] = &report.identity;
+        for (series, value) in report.values() {
+            let labels: Vec<String> = series.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let text = format!("{client_id} {instance_id} {principal} {} {}", series.name, labels.join(" "));
+            let text = text.to_lowercase();
+            if !words.iter().all(|word| text.contains(word.as_str())) {
+                continue;
+            }
+            if rows.len() >= Selection::rows(request) || bytes >= MAX_BYTES {
+                is_complete = false;
+                break 'reports;
+            }
+            let row = json!({
+                "client_id": client_id, "client_instance_id": instance_id, "principal": principal,
+                "name": series.name, "labels": labels, "value": value, "pushed_at_ms": report.pushed_at_ms,
+            });
+            let row = row.to_string();
+            bytes += row.len();
+            rows.push(row);
+        }
+    }
+    let mut tags = UnknownTags::default();
+    tags.push(TAG, format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(",")).into());
+    tags
+}

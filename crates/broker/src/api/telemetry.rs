@@ -1,0 +1,55 @@
+//! GetTelemetrySubscriptions (71) and PushTelemetry (72), version 0: client metrics (KIP-714).
+//!
+//! Both are advertised only while a subscription exists, so that clients send neither to other clusters.
+//! Authorization: none, as in Kafka. Only the metrics that a subscription requests from the sender are stored.
+
+use std::net::IpAddr;
+
+use types::Uuid;
+use wire::{
+    ApiKey, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
+    PushTelemetryResponse,
+};
+
+use crate::request::Context;
+use crate::telemetry::{Sender, Subscription};
+
+/// Is this API omitted from ApiVersions now?
+pub(super) fn is_hidden(context: &Context, api: ApiKey) -> bool {
+    matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+        && !Subscription::exists_in(&context.node.cluster.image())
+}
+
+pub(crate) async fn get_subscriptions(
+    context: Context,
+    request: GetTelemetrySubscriptionsRequest,
+) -> GetTelemetrySubscriptionsResponse {
+    let (node, id) = (&context.node, request.client_instance_id);
+    let sender = sender(&context, if id.is_zero() { Uuid::from_random(node.random.next_16()) } else { id });
+    let result = node.broker().telemetry.subscribe(&node.cluster.image(), &sender, node.clock.monotonic());
+    result.unwrap_or_else(|code| GetTelemetrySubscriptionsResponse { error_code: code.code(), ..Default::default() })
+}
+
+pub(crate) async fn push(context: Context, request: PushTelemetryRequest) -> PushTelemetryResponse {
+    let (node, sender) = (&context.node, sender(&context, request.client_instance_id));
+    let (telemetry, work) = (&node.broker().telemetry, &node.memory.work);
+    let push = || telemetry.push(&node.cluster.image(), &sender, &request, node.clock.monotonic(), node.clock.now_ms());
+    let code = if telemetry.max_push_bytes <= work.usual().unpacked() { push() } else { work.in_turn(push) };
+    PushTelemetryResponse { error_code: code.code(), ..Default::default() }
+}
+
+fn sender(context: &Context, instance_id: Uuid) -> Sender {
+    Sender {
+        instance_id,
+        principal: context.principal().map(ToString::to_string).unwrap_or_default(),
+        client_id: context.client_id().to_owned(),
+        software_name: context.session.software().unwrap_or("unknown").to_owned(),
+        software_version: context.session.software_version().unwrap_or("unknown").to_owned(),
+        address: match context.host().to_canonical() {
+            IpAddr::V4(address) => address.to_string(),
+            // Java's form, which patterns are written for, has all eight groups.
+            IpAddr::V6(address) => address.segments().map(|it| format!("{it:x}")).join(":"),
+        },
+        port: context.session.port(),
+    }
+}

@@ -1,0 +1,128 @@
+//! The client instances that a broker knows: when each may send its next request, and its latest report.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use types::{ErrorCode, Uuid};
+
+use super::Sender;
+use super::report::{Report, label_value};
+use super::subscriptions::Requested;
+
+const MAX_INSTANCES: usize = 16_384;
+/// The memory of an instance without its series.
+const INSTANCE_BYTES: usize = 1024;
+/// An instance is kept for three push intervals, and at least this long.
+const MIN_RETENTION: Duration = Duration::from_secs(60);
+/// A request may be this early, because clients measure the interval in whole milliseconds on another clock.
+const TOLERANCE: Duration = Duration::from_millis(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Instance {
+    subscription_id: i32,
+    /// The end of the interval that the last accepted request began.
+    due: Duration,
+    expires: Duration,
+    /// Clients send their first push at a random time within the interval.
+    may_push_early: bool,
+    pub(super) may_subscribe_early: bool,
+    is_terminated: bool,
+    report: Option<Arc<Report>>,
+}
+
+impl Instance {
+    fn begin_interval(&mut self, may_be_early: bool, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
+        if !may_be_early && now + TOLERANCE < self.due {
+            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        }
+        (self.due, self.may_push_early, self.may_subscribe_early) = (now + interval, false, false);
+        Ok(())
+    }
+
+    pub(super) fn admit_subscription(&mut self, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
+        self.begin_interval(self.may_subscribe_early, interval, now)?;
+        self.may_push_early = true;
+        Ok(())
+    }
+
+    pub(super) fn admit_push(&mut self, is_last: bool, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
+        if self.is_terminated {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if is_last {
+            (self.is_terminated, self.expires) = (true, now + MIN_RETENTION);
+        }
+        self.begin_interval(self.may_push_early || is_last, interval, now)
+    }
+
+    /// Replaces the report. One that exceeds `free_bytes` is rejected, and the outdated one is removed as well.
+    pub(super) fn store(&mut self, mut report: Report, free_bytes: usize) -> Result<(), ErrorCode> {
+        if let Some(previous) = self.report.take() {
+            report.accumulate(&previous);
+        }
+        if report.bytes > free_bytes {
+            return Err(ErrorCode::ThrottlingQuotaExceeded);
+        }
+        self.report = (report.bytes > 0).then(|| Arc::new(report));
+        Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        INSTANCE_BYTES + self.report.as_ref().map_or(0, |it| it.bytes)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Instances {
+    /// By id and principal: an id is no secret, and must not give access to the instance of another principal.
+    all: BTreeMap<(Uuid, String), Instance>,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+impl Instances {
+    pub(super) fn new(max_bytes: usize) -> Instances {
+        Instances { all: BTreeMap::new(), bytes: 0, max_bytes }
+    }
+
+    /// Calls `change` with the sender's instance and the bytes that its report may take.
+    pub(super) fn update<T>(
+        &mut self,
+        sender: &Sender,
+        requested: &Requested,
+        now: Duration,
+        change: impl FnOnce(&mut Instance, usize) -> T,
+    ) -> T {
+        let key = (sender.instance_id, label_value(&sender.principal));
+        let known = self.all.remove(&key);
+        self.bytes -= known.as_ref().map_or(0, Instance::bytes);
+        let known = known.filter(|it| now < it.expires && (it.is_terminated || it.subscription_id == requested.id));
+        let mut instance = known.unwrap_or(Instance { subscription_id: requested.id, ..Instance::default() });
+        if !instance.is_terminated {
+            instance.expires = now + MIN_RETENTION.max(requested.interval * 3);
+        }
+        let free_bytes = self.max_bytes.saturating_sub(self.bytes + INSTANCE_BYTES);
+        let result = change(&mut instance, if self.all.len() < MAX_INSTANCES { free_bytes } else { 0 });
+        // Requests that store no metrics can fill only half of each limit.
+        if instance.report.is_some() || (self.all.len() < MAX_INSTANCES / 2 && self.bytes < self.max_bytes / 2) {
+            self.bytes += instance.bytes();
+            self.all.insert(key, instance);
+        }
+        result
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.all.retain(|_, it| now < it.expires);
+        self.bytes = self.all.values().map(Instance::bytes).sum();
+    }
+
+    /// The number of instances, and their bytes.
+    pub(super) fn usage(&self) -> (usize, usize) {
+        (self.all.len(), self.bytes)
+    }
+
+    pub(super) fn reports(&self) -> Vec<Arc<Report>> {
+        self.all.values().filter_map(|it| it.report.clone()).collect()
+    }
+}

@@ -1,0 +1,191 @@
+//! Decompresses a push and reads the data points of its OpenTelemetry `MetricsData` (Protobuf).
+//!
+//! The reader does not recurse, and its time is linear in the size of the payload.
+
+use std::borrow::Cow;
+
+use batch::{BatchError, BatchView, Codec, DecompressionLimit, HEADER_LENGTH, LOG_OVERHEAD, MAGIC, UnpackedRecords};
+use types::ErrorCode;
+
+/// The attributes of a data point and its resource. One more is read, so that the caller can detect the excess.
+pub(super) const MAX_ATTRIBUTES: usize = 16;
+
+const MALFORMED: ErrorCode = ErrorCode::InvalidRecord;
+
+// Field numbers of `Metric`.
+const NAME: u64 = 1;
+const GAUGE: u64 = 5;
+const SUM: u64 = 7;
+const HISTOGRAM: u64 = 9;
+const EXPONENTIAL_HISTOGRAM: u64 = 10;
+const SUMMARY: u64 = 11;
+
+type Attribute<'a> = (&'a str, Cow<'a, str>);
+
+/// One number of a metric.
+pub(super) struct Point<'a> {
+    pub(super) name: &'a str,
+    /// Prometheus' suffix for this kind of number.
+    pub(super) suffix: &'static str,
+    pub(super) attributes: &'a [Attribute<'a>],
+    pub(super) value: f64,
+    /// The value is the change since the previous push.
+    pub(super) is_delta: bool,
+}
+
+/// A record batch with this body. `batch` applies its codecs, with their limits, only to batches.
+pub(super) fn as_batch(codec: Codec, body: &[u8]) -> Vec<u8> {
+    let (base_offset, leader_epoch, crc) = ([0; 8], [0; 4], [0; 4]);
+    let length = ((HEADER_LENGTH - LOG_OVERHEAD + body.len()) as i32).to_be_bytes();
+    let fields: [&[u8]; 6] = [&base_offset, &length, &leader_epoch, &[MAGIC as u8], &crc, &[0, codec.id()]];
+    let mut bytes = fields.concat();
+    bytes.resize(HEADER_LENGTH, 0);
+    bytes.extend_from_slice(body);
+    bytes
+}
+
+/// Visits the data points of a payload that decompresses to at most `limit` bytes.
+pub(super) fn read(
+    codec: Codec,
+    payload: &[u8],
+    limit: u64,
+    visit: &mut dyn FnMut(Point<'_>),
+) -> Result<(), ErrorCode> {
+    let (bytes, mut buffer) = (as_batch(codec, payload), UnpackedRecords::default());
+    let view = BatchView::parse(&bytes).map_err(|_| MALFORMED)?;
+    let data = buffer.of(&view, DecompressionLimit::bytes(limit)).map_err(|error| match error {
+        BatchError::UnpacksTooLarge { .. } => ErrorCode::TelemetryTooLarge,
+        _ => MALFORMED,
+    })?;
+    for resource_metrics in Message::parse(data)?.children(1) {
+        let (resource_metrics, mut attributes) = (resource_metrics?, Vec::new());
+        for resource in resource_metrics.children(1) {
+            read_attributes(resource?, 1, &mut attributes)?;
+        }
+        for scope_metrics in resource_metrics.children(2) {
+            for metric in scope_metrics?.children(2) {
+                read_metric(metric?, &mut attributes, visit)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read_metric<'a>(
+    metric: Message<'a>,
+    attributes: &mut Vec<Attribute<'a>>,
+    visit: &mut dyn FnMut(Point<'_>),
+) -> Result<(), ErrorCode> {
+    let (name, of_resource) = (metric.text(NAME)?.unwrap_or(""), attributes.len());
+    for (kind, attributes_field) in [(GAUGE, 7), (SUM, 7), (HISTOGRAM, 9), (EXPONENTIAL_HISTOGRAM, 1), (SUMMARY, 7)] {
+        let Some(data) = metric.children(kind).last().transpose()? else { continue };
+        let (is_delta, is_monotonic) = (data.number(2) == Some(1), data.number(3) == Some(1));
+        for point in data.children(1) {
+            let point = point?;
+            read_attributes(point, attributes_field, attributes)?;
+            let mut emit = |suffix: &'static str, value: Option<f64>| {
+                if let Some(value) = value {
+                    visit(Point { name, suffix, attributes: attributes.as_slice(), value, is_delta });
+                }
+            };
+            if matches!(kind, GAUGE | SUM) {
+                let (double, int) = (point.number(4).map(f64::from_bits), point.number(6).map(|it| it as i64 as f64));
+                emit(if is_monotonic { "_total" } else { "" }, double.or(int));
+            } else {
+                emit("_count", Some(point.number(4).unwrap_or(0) as f64));
+                emit("_sum", point.number(5).map(f64::from_bits));
+            }
+            attributes.truncate(of_resource);
+        }
+    }
+    Ok(())
+}
+
+/// Appends the `KeyValue` messages of a field. Arrays, maps and bytes are omitted.
+fn read_attributes<'a>(owner: Message<'a>, field: u64, attributes: &mut Vec<Attribute<'a>>) -> Result<(), ErrorCode> {
+    for pair in owner.children(field).take((MAX_ATTRIBUTES + 1).saturating_sub(attributes.len())) {
+        let pair = pair?;
+        let any = pair.children(2).last().transpose()?.unwrap_or(Message(&[]));
+        let value = match (any.text(1)?, any.number(2), any.number(3), any.number(4)) {
+            (Some(text), ..) => Cow::Borrowed(text),
+            (_, Some(boolean), ..) => Cow::Owned((boolean != 0).to_string()),
+            (_, _, Some(int), _) => Cow::Owned((int as i64).to_string()),
+            (.., Some(double)) => Cow::Owned(f64::from_bits(double).to_string()),
+            _ => Cow::Borrowed(""),
+        };
+        attributes.push((pair.text(1)?.unwrap_or(""), value));
+    }
+    Ok(())
+}
+
+/// A message whose own fields are well formed.
+#[derive(Clone, Copy)]
+struct Message<'a>(&'a [u8]);
+
+enum Value<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Message<'a> {
+    fn parse(bytes: &'a [u8]) -> Result<Message<'a>, ErrorCode> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            take_field(&mut rest).ok_or(MALFORMED)?;
+        }
+        Ok(Message(bytes))
+    }
+
+    fn values(self, field: u64) -> impl Iterator<Item = Value<'a>> {
+        let mut rest = self.0;
+        std::iter::from_fn(move || take_field(&mut rest)).filter(move |it| it.0 == field).map(|it| it.1)
+    }
+
+    fn children(self, field: u64) -> impl Iterator<Item = Result<Message<'a>, ErrorCode>> {
+        self.values(field).map(|value| match value {
+            Value::Bytes(bytes) => Message::parse(bytes),
+            Value::Number(_) => Err(MALFORMED),
+        })
+    }
+
+    fn number(self, field: u64) -> Option<u64> {
+        match self.values(field).last()? {
+            Value::Number(number) => Some(number),
+            Value::Bytes(_) => None,
+        }
+    }
+
+    fn text(self, field: u64) -> Result<Option<&'a str>, ErrorCode> {
+        match self.values(field).last() {
+            Some(Value::Bytes(bytes)) => std::str::from_utf8(bytes).map(Some).map_err(|_| MALFORMED),
+            Some(Value::Number(_)) => Err(MALFORMED),
+            None => Ok(None),
+        }
+    }
+}
+
+fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Value<'a>)> {
+    let tag = take_varint(rest).filter(|tag| *tag >= 8)?;
+    let value = match tag & 7 {
+        0 => Value::Number(take_varint(rest)?),
+        1 => Value::Number(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?)),
+        2 => {
+            let length = usize::try_from(take_varint(rest)?).ok()?;
+            Value::Bytes(take(rest, length)?)
+        }
+        5 => Value::Number(u64::from(u32::from_le_bytes(take(rest, 4)?.try_into().ok()?))),
+        _ => return None,
+    };
+    Some((tag >> 3, value))
+}
+
+fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+    let (taken, after) = rest.split_at_checked(length)?;
+    *rest = after;
+    Some(taken)
+}
+
+fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
+    Some(take(rest, length)?.iter().rev().fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7f)))
+}

@@ -1,0 +1,82 @@
+//! The metrics that clients have pushed to the brokers (KIP-714).
+
+use std::cmp::Reverse;
+
+use askama::Template;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use vltava_client::DescribeActivityRequest;
+
+use crate::frame::{Context, Listing, Outcome, fmt};
+use crate::survey::Survey;
+
+/// The tagged field of DescribeActivity, which the broker's `describe_activity/client_metrics.rs` describes.
+const TAG: u32 = 10_050;
+const MAX_SERIES_PER_BROKER: i32 = 2_000;
+
+#[derive(Serialize, Template)]
+#[template(path = "clients/metrics.html")]
+struct Metrics {
+    listing: Listing,
+    series: Vec<Row>,
+}
+
+#[derive(Deserialize)]
+struct Pushed {
+    is_complete: bool,
+    series: Vec<Row>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Row {
+    client_id: String,
+    client_instance_id: String,
+    principal: String,
+    name: String,
+    labels: Vec<String>,
+    value: f64,
+    pushed_at_ms: i64,
+}
+
+impl Row {
+    fn key(&self) -> ([&String; 4], &[String]) {
+        ([&self.client_id, &self.client_instance_id, &self.principal, &self.name], self.labels.as_slice())
+    }
+
+    fn rounded(&self) -> String {
+        match self.value.abs() {
+            0.0 | 0.001..1e15 => ((self.value * 1000.0).round() / 1000.0).to_string(),
+            _ => format!("{:.3e}", self.value),
+        }
+    }
+}
+
+pub(super) async fn list(context: Context) -> Outcome {
+    let mut listing = Listing::new(&context, "client");
+    let filter = listing.search.as_str().into();
+    let mut request = DescribeActivityRequest { filter, limit: MAX_SERIES_PER_BROKER, ..Default::default() };
+    request.unknown_tags.push(TAG, Bytes::new());
+    let survey = Survey::require(&context, &request, "client metrics").await?;
+    let mut rows: Vec<Row> = Vec::new();
+    for (id, response) in survey.responses() {
+        let field = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG);
+        let Some(pushed) = field.and_then(|(_, json)| serde_json::from_slice::<Pushed>(json).ok()) else {
+            context.missing(format!("The client metrics of broker {id}: its version does not report them."));
+            continue;
+        };
+        if !pushed.is_complete {
+            let shown = fmt::count(pushed.series.len() as i64);
+            context.missing(format!("The series of broker {id} after the first {shown}: narrow the search."));
+        }
+        rows.extend(pushed.series);
+    }
+    // A client that has moved to another broker is on both for a while. The later push counts.
+    rows.sort_by(|a, b| (a.key(), Reverse(a.pushed_at_ms)).cmp(&(b.key(), Reverse(b.pushed_at_ms))));
+    rows.dedup_by(|a, b| a.key() == b.key());
+    match listing.sort.as_str() {
+        "metric" => rows.sort_by(|a, b| a.name.cmp(&b.name)),
+        "value" => rows.sort_by(|a, b| a.value.total_cmp(&b.value)),
+        _ => {}
+    }
+    context.page("Client metrics", &Metrics { series: listing.page_of(rows), listing })
+}

@@ -1,0 +1,129 @@
+//! `kafka-client-metrics`: lists, describes, alters and deletes client metrics subscriptions.
+
+use clap::{ArgAction, Parser};
+use terminal::exit::Failure;
+use types::Uuid;
+use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, ConfigResourceKind, DescribeConfigs, Execution};
+
+use super::arguments::Bootstrap;
+use super::java;
+use super::printed::{Printed, message};
+
+const KIND: ConfigResourceKind = ConfigResourceKind::ClientMetrics;
+const KEYS: [&str; 3] = ["interval.ms", "match", "metrics"];
+
+/// Manage the subscriptions to client metrics.
+#[derive(Debug, Parser)]
+pub(crate) struct ClientMetrics {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Create or alter a subscription.
+    #[arg(long)]
+    alter: bool,
+    /// Delete a subscription.
+    #[arg(long)]
+    delete: bool,
+    /// Describe one subscription, or all.
+    #[arg(long)]
+    describe: bool,
+    /// List the subscriptions.
+    #[arg(long)]
+    list: bool,
+    /// The name of the subscription.
+    #[arg(long, value_name = "NAME", conflicts_with = "list")]
+    name: Option<String>,
+    /// Use a random UUID as the name.
+    #[arg(long, conflicts_with_all = ["delete", "describe", "list"])]
+    generate_name: bool,
+    /// The push interval. An empty value resets it.
+    #[arg(long, value_name = "MS", conflicts_with_all = ["delete", "describe", "list"])]
+    interval: Option<String>,
+    /// Patterns for client_id, client_instance_id, client_software_name, client_software_version,
+    /// client_source_address or client_source_port.
+    #[arg(
+        long = "match", value_name = "SELECTOR=PATTERN,…", action = ArgAction::Append,
+        conflicts_with_all = ["delete", "describe", "list"]
+    )]
+    patterns: Vec<String>,
+    /// Prefixes of metric names, or * for all.
+    #[arg(long, value_name = "PREFIX,…", action = ArgAction::Append, conflicts_with_all = ["delete", "describe", "list"])]
+    metrics: Vec<String>,
+}
+
+impl ClientMetrics {
+    pub(crate) async fn run(self) -> Result<Printed, Failure> {
+        self.check().map_err(Failure::new)?;
+        let admin = self.bootstrap.connect().admin()?;
+        let mut printed = Printed::new();
+        let result = match self.alter || self.delete {
+            true => self.change(&admin, &mut printed).await,
+            false => self.show(&admin, &mut printed).await,
+        };
+        result
+            .map_err(|it| Failure::new(format!("Error while executing client metrics command : {}", message(&it))))?;
+        Ok(printed)
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        if [self.alter, self.delete, self.describe, self.list].into_iter().filter(|it| *it).count() != 1 {
+            Err("Command must include exactly one action: --alter, --delete, --describe or --list.")
+        } else if self.alter && self.name.is_some() == self.generate_name {
+            Err("--alter needs either --name or --generate-name.")
+        } else if self.delete && self.name.is_none() {
+            Err("--delete needs --name.")
+        } else if self.interval.as_ref().is_some_and(|it| !it.is_empty() && it.parse::<i32>().is_err()) {
+            Err("--interval must be a number of milliseconds, or empty for the default.")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn changes(&self) -> Vec<ConfigChange> {
+        let values = [self.interval.as_slice(), self.patterns.as_slice(), self.metrics.as_slice()];
+        let named = KEYS.into_iter().zip(values).filter(|(_, values)| self.delete || !values.is_empty());
+        let changes = named.map(|(key, values)| match values.join(",") {
+            value if value.is_empty() => ConfigChange::delete(key),
+            value => ConfigChange::set(key, value),
+        });
+        changes.collect()
+    }
+
+    async fn change(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
+        let name = self.name.clone().unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string());
+        let resource = ConfigResource::new(KIND, name.as_str());
+        for outcome in admin.alter_configs([(resource, self.changes())], Execution::Apply).await.into_values() {
+            outcome?;
+        }
+        printed.line(format!("{} client metrics config for {name}.", if self.delete { "Deleted" } else { "Altered" }));
+        Ok(())
+    }
+
+    async fn show(&self, admin: &Admin, printed: &mut Printed) -> Result<(), AdminError> {
+        let mut resources = admin.list_config_resources([KIND]).await?;
+        if self.list {
+            if resources.is_empty() {
+                printed.line(String::new());
+            }
+            resources.into_iter().for_each(|it| printed.line(it.name));
+            return Ok(());
+        }
+        if let Some(name) = &self.name {
+            resources.retain(|it| it.name == *name);
+            if resources.is_empty() {
+                printed
+                    .line(format!("The client metric resource {name} doesn't exist and doesn't have dynamic config."));
+            }
+        }
+        for resource in resources {
+            printed.line(format!("Client metrics configs for {} are:", resource.name));
+            let options = DescribeConfigs { synonyms: false, documentation: false };
+            for outcome in admin.describe_configs([resource], options).await.into_values() {
+                let entries = java::in_hash_order(outcome?, java::ANY_SIZE, |it| java::string_hash(&it.name));
+                for entry in entries {
+                    printed.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("null")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
