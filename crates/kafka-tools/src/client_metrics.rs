@@ -59,8 +59,10 @@ impl ClientMetrics {
             true => self.change(&admin, &mut printed).await,
             false => self.show(&admin, &mut printed).await,
         };
-        result
-            .map_err(|it| Failure::new(format!("Error while executing client metrics command : {}", message(&it))))?;
+        if let Err(error) = result {
+            printed.line(format!("Error while executing client metrics command : {}", message(&error)));
+            printed.fail();
+        }
         Ok(printed)
     }
 
