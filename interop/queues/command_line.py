@@ -81,7 +81,9 @@ def check_failed_redrive(queue: Queue, copies: bool) -> None:
     redrive(queue, "--execute", 0, "was deleted")
     queue.run(f"produce {queue.name}", text="x\ny\n")
     redrive(queue, "--execute", 0, "differs" if copies else "is newer")
-    redrive(queue, "--execute --use-copies --skip-missing", 2 if copies else 0)
+    if copies:
+        redrive(queue, "--execute --use-copies", 0, "--allow-topic")
+    redrive(queue, f"--execute --use-copies --skip-missing --allow-topic {queue.name}", 2 if copies else 0)
     redrive(queue, "--execute", 0)
     values = "".join(it["value"] for it in queue.records())
     expect(values == ("xybc" if copies else "xy"), f"the recreated topic has {values}")

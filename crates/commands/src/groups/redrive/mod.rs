@@ -64,6 +64,9 @@ pub(crate) struct Redrive {
     /// Also send to compacted topics, where a record replaces any newer value of its key.
     #[arg(long)]
     allow_compacted: bool,
+    /// Also send to this topic, in which the group has no offsets. Repeat the flag for more topics.
+    #[arg(long, value_name = "TOPIC")]
+    allow_topic: Vec<String>,
     /// Send the records. Without this flag, they are only counted.
     #[arg(long)]
     execute: bool,
@@ -78,7 +81,7 @@ struct Run<'a> {
     letters: Reader,
     originals: Reader,
     seen: BTreeSet<(TopicPartition, i64)>,
-    /// The topics that are known not to be compacted.
+    /// The topics that have passed `check_target`.
     checked: BTreeSet<String>,
     /// Records that are not yet confirmed, with the offsets of their dead letters. A dry run has no deliveries.
     in_flight: Vec<(i64, TopicPartition, Option<Delivery>)>,
@@ -219,7 +222,11 @@ impl Run<'_> {
                 return self.skip(&format!("the record at offset {offset} of {target} {reason}{copy}"));
             }
         };
-        self.check_compaction(&target.topic).await?;
+        if !self.check_target(&target.topic).await? {
+            let topic = &target.topic;
+            return self
+                .skip(&format!("the group has no offsets in {topic}; --allow-topic sends to that topic anyway"));
+        }
         let mut headers = Vec::new();
         for header in &record.headers {
             headers.push((str::from_utf8(&header.key)?, header.value.as_deref()));
@@ -243,16 +250,26 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn check_compaction(&mut self, topic: &str) -> Result<(), Failure> {
-        if self.options.allow_compacted || self.checked.contains(topic) {
-            return Ok(());
+    /// Returns false for a topic that the group does not read. Any producer of the dead letter topic can forge a
+    /// letter, which this command would send with the operator's permissions.
+    async fn check_target(&mut self, topic: &str) -> Result<bool, Failure> {
+        if self.checked.contains(topic) {
+            return Ok(true);
         }
-        if config_value(&self.admin, ConfigResource::topic(topic), "cleanup.policy").await?.contains("compact") {
+        if !self.options.allow_topic.iter().any(|it| it == topic) {
+            let offsets = self.admin.list_share_group_offsets(&self.options.group).await?;
+            if !offsets.keys().any(|it| &*it.topic == topic) {
+                return Ok(false);
+            }
+        }
+        if !self.options.allow_compacted
+            && config_value(&self.admin, ConfigResource::topic(topic), "cleanup.policy").await?.contains("compact")
+        {
             let risk = "a record would replace any newer value of its key";
             return Err(Failure::new(format!("{topic} is compacted, so {risk}; --allow-compacted sends it anyway")));
         }
         self.checked.insert(topic.to_owned());
-        Ok(())
+        Ok(true)
     }
 
     async fn commit(&self, partition: &TopicPartition, offset: i64) -> Result<(), Failure> {
