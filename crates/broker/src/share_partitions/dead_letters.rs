@@ -176,7 +176,12 @@ impl Originals<'_> {
                 // A new leader's high watermark can lag.
                 return Err(DeadLetterError::Read(ErrorCode::OffsetNotAvailable));
             }
-            let Some(slice) = read.slice else { return Ok(None) };
+            let Some(slice) = read.slice else {
+                return scan::check_empty(self.partition, offset..offset + 1)
+                    .map(|()| None)
+                    .map_err(DeadLetterError::Read);
+            };
+            scan::check_first(self.partition, &slice, offset..read.high_watermark).map_err(DeadLetterError::Read)?;
             let bytes = slice.read().map_err(|_| DeadLetterError::Read(ErrorCode::KafkaStorageError))?;
             BatchView::parse_stored(&bytes)?.check_crc()?;
             let records = Records::with_limit(&bytes, DecompressionLimit::for_stored(bytes.len()))?;

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use config::OffsetReset;
 use observe::Seldom;
+use shares::StateBatch;
 use shares::coordinator::ShareState;
 use shares::partition::{SharePartition, StateWrite};
 use types::{ErrorCode, Offset};
 
 use super::led::{LEASE, LedPartition};
+use super::truncation;
 use crate::tasks;
 
 /// The pause after an error of the share coordinator.
@@ -55,8 +57,8 @@ impl Drop for Driver {
 }
 
 /// The offset after the last one that has a state.
-fn end_of(state: &ShareState) -> Offset {
-    state.batches.last().map_or(state.start_offset, |batch| batch.last_offset.saturating_add(1))
+fn end_of(start_offset: Offset, batches: &[StateBatch]) -> Offset {
+    batches.last().map_or(start_offset, |batch| batch.last_offset.saturating_add(1).max(start_offset))
 }
 
 enum Job {
@@ -95,16 +97,17 @@ impl LedPartition {
 
     /// Loads the state and stores its changes. Returns the code with which the share partition is closed.
     async fn store(&self) -> Result<Infallible, ErrorCode> {
-        let (state_epoch, mut start_offset) = Box::pin(self.load()).await?;
+        let (state_epoch, mut start_offset, mut end) = Box::pin(self.load()).await?;
         let mut has_read = true;
         loop {
             match self.next_job(has_read) {
                 Job::Write(write, began) => {
                     (start_offset, has_read) = (write.start_offset, false);
-                    Box::pin(self.write(state_epoch, write)).await?;
+                    end = end.max(end_of(start_offset, &write.batches));
+                    Box::pin(self.write(state_epoch, write, end)).await?;
                     let is_awaited = {
                         let mut state = self.state.lock();
-                        state.lease_end = began + LEASE;
+                        (state.lease_end, state.checked) = (began + LEASE, began.max(state.checked));
                         std::mem::take(&mut state.is_lease_awaited)
                     };
                     if is_awaited {
@@ -144,23 +147,24 @@ impl LedPartition {
         Job::Unload
     }
 
-    /// Returns the state epoch and the stored start offset.
-    async fn load(&self) -> Result<(i32, Offset), ErrorCode> {
+    /// Returns the state epoch, and the start and the end of the stored offsets.
+    async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
         let (began, read) = (tasks::now(), self.state.lock().reads_requested);
         let mut stored = self.read().await?;
-        if stored.start_offset < 0 {
-            // Stored before any delivery: another leader would choose a later offset, and skip records.
+        let is_new = stored.start_offset < 0;
+        if is_new {
             stored.start_offset = self.initial_offset().await?;
-            let write = StateWrite { start_offset: stored.start_offset, complete_count: 0, batches: Vec::new() };
-            self.write(stored.state_epoch, write).await?;
         } else if self.leader_epoch > 0 {
             tasks::sleep(LEASE).await;
         }
-        if end_of(&stored) > self.partition.log_end() {
-            tracing::warn!(
-                group = %self.key.group, partition = %self.partition, offset = end_of(&stored),
-                "the share group is past the log end and skips the records up to this offset; reset its offsets"
-            );
+        let is_truncated = self.follow_truncation(&mut stored).await?;
+        let (start_offset, end) = (stored.start_offset, end_of(stored.start_offset, &stored.batches));
+        // A first start offset is stored before any delivery: another leader would choose a later one.
+        if is_new || is_truncated || (stored.log_epoch.is_none() && end > self.partition.log_start()) {
+            let finished = stored.batches.iter().filter(|it| it.state.is_final());
+            let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
+            let (complete_count, batches) = (count.try_into().unwrap_or(i32::MAX), stored.batches.clone());
+            self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, end).await?;
         }
         let mut state = self.state.lock();
         state.config.refresh(&self.shares.parts, &self.key.group);
@@ -169,7 +173,27 @@ impl LedPartition {
         self.change_locked(&mut state, |_, _| ());
         self.waiters.wake();
         self.shares.metrics.count_load(tasks::now() - began);
-        Ok((stored.state_epoch, stored.start_offset))
+        Ok((stored.state_epoch, start_offset, end))
+    }
+
+    /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
+    async fn follow_truncation(&self, stored: &mut ShareState) -> Result<bool, ErrorCode> {
+        let (from, to) =
+            (end_of(stored.start_offset, &stored.batches), truncation::common_end(&self.partition, stored)?);
+        if from <= to {
+            return Ok(false);
+        }
+        tracing::warn!(
+            group = %self.key.group, partition = %self.partition, from, to,
+            "the log was truncated or ends before a share group's offset; moving the group back"
+        );
+        truncation::truncate(stored, to);
+        while let Err(code) =
+            self.shares.parts.persister.reset(&self.key, stored.state_epoch, stored.start_offset).await
+        {
+            self.before_retry(code).await?;
+        }
+        Ok(true)
     }
 
     /// Applies `share.auto.offset.reset`.
@@ -197,10 +221,12 @@ impl LedPartition {
         }
     }
 
-    async fn write(&self, state_epoch: i32, write: StateWrite) -> Result<(), ErrorCode> {
+    /// `end` is the offset after the last one that has a stored state, with this write.
+    async fn write(&self, state_epoch: i32, write: StateWrite, end: Offset) -> Result<(), ErrorCode> {
         let StateWrite { start_offset, complete_count, batches } = write;
-        let state = ShareState { state_epoch, leader_epoch: self.leader_epoch, start_offset, complete_count, batches };
-        self.flush_log(end_of(&state)).await?;
+        let (leader_epoch, log_epoch) = (self.leader_epoch, truncation::epoch_before(&self.partition, end)?);
+        let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, batches };
+        self.flush_log(end).await?;
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
             self.before_retry(code).await?;
         }

@@ -20,6 +20,9 @@ use crate::tasks::Watched;
 /// A successful state write lets the leader serve the fetches that arrive up to this long after the write began. A new
 /// leader waits as long after it has fenced its predecessor. So a deposed leader never delivers what the new one has.
 pub(super) const LEASE: Duration = Duration::from_millis(50);
+/// The leader is not notified of an offset reset. A fetch has the stored state read again if no read or write has begun
+/// for this long.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One group's share partition in a partition that this broker leads.
 pub(crate) struct LedPartition {
@@ -47,6 +50,9 @@ pub(super) struct State {
     /// Each new session has the stored state read again, because the leader is not notified of an offset reset.
     pub(super) reads_requested: u64,
     pub(super) reads_done: u64,
+    /// When the stored state was last checked for a reset, and the read that all sessions wait for.
+    pub(super) checked: Duration,
+    recheck: u64,
     /// When the last write began, and when the lease from the last successful one ends.
     pub(super) write_began: Option<Duration>,
     pub(super) lease_end: Duration,
@@ -107,6 +113,8 @@ impl LedPartition {
             attachments: 0,
             reads_requested: 0,
             reads_done: 0,
+            checked: shares.parts.clock.monotonic(),
+            recheck: 0,
             write_began: None,
             lease_end: Duration::ZERO,
             timer_due: Duration::MAX,
@@ -233,6 +241,16 @@ impl LedPartition {
         false
     }
 
+    /// Whether the stored state was checked recently enough for a fetch. If not, the driver reads it.
+    fn is_checked(&self, state: &mut State, arrived: Duration) -> bool {
+        if arrived >= state.checked + RECHECK_INTERVAL {
+            state.reads_requested += 1;
+            (state.checked, state.recheck) = (arrived, state.reads_requested);
+            self.writer.notify_one();
+        }
+        state.reads_done >= state.recheck
+    }
+
     fn acquire(
         &self,
         session: &ShareSession,
@@ -243,7 +261,7 @@ impl LedPartition {
         let scanned = match scan::batches(&self.partition, from, limits, isolation) {
             Ok(Some(scanned)) => scanned,
             Ok(None) => return Ok(Fetched::Nothing),
-            // The log start offset has just moved.
+            // The log start offset has just moved, or the segment was replaced.
             Err(ErrorCode::OffsetOutOfRange) => return Ok(self.try_again()),
             Err(code) => return Err(code),
         };
@@ -274,8 +292,12 @@ impl Attachment {
         if state.reads_done < self.read {
             return Ok(Fetched::Pending);
         }
-        let Some(from) = from else { return Ok(Fetched::Nothing) };
-        if !self.led.has_lease(&mut state, limits.arrived) {
+        let Some(from) = from else {
+            // After a reset the driver closes the share partition, which wakes the fetch.
+            self.led.is_checked(&mut state, limits.arrived);
+            return Ok(Fetched::Nothing);
+        };
+        if !self.led.has_lease(&mut state, limits.arrived) || !self.led.is_checked(&mut state, limits.arrived) {
             return Ok(Fetched::Pending);
         }
         let isolation = state.config.isolation;

@@ -15,6 +15,7 @@ mod led;
 mod metrics;
 mod scan;
 mod sessions;
+mod truncation;
 
 pub(crate) use led::{Attachment, Delivery, FetchLimits, Fetched, LedPartition};
 pub(crate) use sessions::{ConnectionSessions, PartitionId, ShareSession};

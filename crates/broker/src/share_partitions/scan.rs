@@ -1,11 +1,13 @@
 //! Reads the batch headers that a share fetch needs. The records themselves go from the file to the socket.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
 use runtime::FileSlice;
 use shares::partition::{Acquired, LogBatch, LogRead};
+use storage::{Gaps, Verified};
 use types::{ErrorCode, NO_EPOCH, Offset};
 
 use super::{Delivery, FetchLimits};
@@ -17,6 +19,8 @@ const MAX_BATCHES: usize = 4_096;
 /// After a small batch, the next headers are read in one piece.
 const SMALL_BATCH_BYTES: u32 = 2 * 1024;
 const CHUNK_BYTES: u32 = 16 * 1024;
+/// The size of a verified read. In a compacted log, one serves many batches.
+const VERIFIED_BYTES: usize = 64 * 1024;
 
 /// Batches of a slice.
 pub(super) struct Scanned {
@@ -83,7 +87,7 @@ pub(super) fn batches(
     let Some(slice) = read.slice else { return Ok(None) };
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
-    let mut headers = Headers { partition, slice: &slice, position: 0, buffered: Bytes::new(), last_size: u32::MAX };
+    let mut headers = Headers::new(partition, &slice);
     let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
     while headers.position < slice.length && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
@@ -109,6 +113,19 @@ pub(super) fn batches(
     Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, slice, positions }))
 }
 
+/// Checks that the log has no batch in this range.
+pub(super) fn check_empty(partition: &Partition, range: Range<Offset>) -> Result<(), ErrorCode> {
+    match partition.log().read_verified(range, 1, Gaps::Allowed).map_err(|error| error.code())? {
+        Verified::Intact { records, .. } if records.is_empty() => Ok(()),
+        _ => Err(ErrorCode::CorruptMessage),
+    }
+}
+
+/// Checks that the slice begins with the log's first batch in this range, and that its offsets are intact.
+pub(super) fn check_first(partition: &Partition, slice: &FileSlice, range: Range<Offset>) -> Result<(), ErrorCode> {
+    Headers::new(partition, slice).read(range).map(drop)
+}
+
 fn has_no_records(header: &Header) -> bool {
     header.is_control() || header.count() == 0
 }
@@ -120,9 +137,15 @@ struct Headers<'s> {
     /// The bytes from `position` on that are read already.
     buffered: Bytes,
     last_size: u32,
+    /// The remaining batches of the last verified read.
+    verified: Bytes,
 }
 
-impl Headers<'_> {
+impl<'s> Headers<'s> {
+    fn new(partition: &'s Partition, slice: &'s FileSlice) -> Headers<'s> {
+        Headers { partition, slice, position: 0, buffered: Bytes::new(), last_size: u32::MAX, verified: Bytes::new() }
+    }
+
     fn fill(&mut self, needed: u32) -> Result<(), ErrorCode> {
         if self.buffered.len() < needed as usize {
             let length = if self.last_size <= SMALL_BATCH_BYTES { CHUNK_BYTES.max(needed) } else { needed };
@@ -132,7 +155,7 @@ impl Headers<'_> {
     }
 
     /// The next header, whose last offset must be in this range. A corrupt one must not make the group skip records.
-    fn read(&mut self, expected: std::ops::Range<Offset>) -> Result<Header, ErrorCode> {
+    fn read(&mut self, expected: Range<Offset>) -> Result<Header, ErrorCode> {
         self.fill(HEADER_LENGTH as u32)?;
         let header = Header::parse_stored(&self.buffered).map_err(|_| ErrorCode::CorruptMessage)?;
         let last = header.base_offset().checked_add(header.last_offset_delta().into());
@@ -140,37 +163,69 @@ impl Headers<'_> {
         if !fits || header.last_offset_delta() < 0 || !last.is_some_and(|last| expected.contains(&last)) {
             return Err(ErrorCode::CorruptMessage);
         }
-        if has_no_records(&header) || header.count().checked_sub(1) != Some(header.last_offset_delta()) {
+        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
+        let may_be_from_disk = self.slice.bytes.is_none() && expected.start < self.partition.log().recovery_point();
+        if may_be_from_disk
+            || has_no_records(&header)
+            || header.count().checked_sub(1) != Some(header.last_offset_delta())
+        {
             self.fill(header.size() as u32)?;
             let checked = BatchView::parse_stored(&self.buffered).and_then(|batch| batch.check_crc());
-            checked.map_err(|_| ErrorCode::CorruptMessage)?;
+            checked.map_err(|error| self.corrupt(header.base_offset(), &error))?;
         }
         self.last_size = header.size() as u32;
         self.position += self.last_size;
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
-        if header.base_offset() > expected.start && !header.is_legacy() && self.is_overlapped(&header)? {
-            return Err(ErrorCode::CorruptMessage);
+        // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
+        let end = header.next_offset();
+        if header.base_offset() > expected.start || (end < expected.end && self.next_base_offset() != Some(end)) {
+            self.verify(&header, expected)?;
         }
         Ok(header)
     }
 
-    /// The CRC does not cover the base offset. So the gap before the last batch is real only if no later batch has its offsets.
-    fn is_overlapped(&self, header: &Header) -> Result<bool, ErrorCode> {
+    /// The base offset of the segment's next batch, which may be outside the slice.
+    fn next_base_offset(&mut self) -> Option<Offset> {
         let (position, length) = (self.slice.position + u64::from(self.position), HEADER_LENGTH as u32);
-        let in_file = || {
-            Header::parse_stored(
-                &FileSlice { file: self.slice.file.clone(), position, length, bytes: None }.read().ok()?,
-            )
-            .ok()
+        let bytes = if self.position < self.slice.length {
+            self.fill(length).ok()?;
+            self.buffered.clone()
+        } else {
+            FileSlice { file: self.slice.file.clone(), position, length, bytes: None }.read().ok()?
         };
-        if let Some(next) = Header::parse_stored(&self.buffered).ok().or_else(in_file) {
-            return Ok(next.base_offset() <= header.last_offset());
+        Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
+    }
+
+    /// Checks that a verified read finds this batch as the first of the range. It tells a gap from a corrupt batch.
+    fn verify(&mut self, header: &Header, range: Range<Offset>) -> Result<(), ErrorCode> {
+        let log = self.partition.log();
+        // The first segment can begin after the log start offset.
+        let mut from = if log.segment_range(range.start).is_some() { range.start } else { header.last_offset() };
+        loop {
+            while let Ok(found) = Header::parse_stored(&self.verified) {
+                self.verified = self.verified.slice(found.size().min(self.verified.len())..);
+                if found.next_offset() > range.start {
+                    // They differ if a repair or compaction has replaced the segment since the slice was read.
+                    return (found.base_offset() == header.base_offset())
+                        .then_some(())
+                        .ok_or(ErrorCode::OffsetOutOfRange);
+                }
+            }
+            let read = tasks::block_in_place(|| log.read_verified(from..range.end, VERIFIED_BYTES, Gaps::Allowed));
+            match read.map_err(|error| error.code())? {
+                Verified::Intact { records, next_offset } => {
+                    (self.verified, from) = (Bytes::from(records), next_offset)
+                }
+                Verified::Corrupt { reason, .. } => return Err(self.corrupt(from, &reason)),
+            }
         }
-        // It is the last batch of its segment.
-        let Some(slice) = read(self.partition, header.last_offset(), 1, true, Isolation::Uncommitted)?.slice else {
-            return Ok(false);
-        };
-        let found = Header::parse_stored(&copy(&part(&slice, 0, length))?).map_err(|_| ErrorCode::CorruptMessage)?;
-        Ok(found.crc() != header.crc() && found.base_offset() <= header.last_offset())
+    }
+
+    /// Starts the repair of the segment with this offset.
+    fn corrupt(&self, offset: Offset, reason: &dyn std::fmt::Display) -> ErrorCode {
+        if let Some(segment) = self.partition.log().segment_range(offset) {
+            self.partition.note_corruption(segment.start, Gaps::Allowed, reason);
+        }
+        ErrorCode::CorruptMessage
     }
 }

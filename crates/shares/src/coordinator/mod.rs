@@ -9,6 +9,7 @@
 //! only from the oldest of these snapshots.
 
 mod ledger;
+mod log_epoch;
 mod maintenance;
 mod operation;
 mod record;
@@ -18,6 +19,7 @@ mod state;
 mod tests;
 
 pub use ledger::{Answer, Command, ShareCoordinator};
+pub use log_epoch::LogEpoch;
 pub use operation::Operation;
 pub use record::ShareStateRecord;
 pub use soft::{CoordinatorOptions, PartitionView, Soft};

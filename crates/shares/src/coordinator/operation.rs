@@ -92,6 +92,7 @@ fn initialize(
         leader_epoch: stored.map_or(NO_EPOCH, |it| it.leader_epoch),
         start_offset,
         complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
+        log_epoch: None,
         batches: Vec::new(),
     };
     Ok(Some(snapshot(entry, state, now)))

@@ -8,7 +8,7 @@ use records::{
 };
 use types::{NO_OFFSET, Offset, TimestampMs};
 
-use super::{ShareKey, ShareState};
+use super::{LogEpoch, ShareKey, ShareState};
 use crate::{decode_batches, encode_batches};
 
 /// The only version of the values.
@@ -86,6 +86,7 @@ impl ShareStateRecord {
                 if *replay_from != NO_OFFSET {
                     value.unknown_tags.push(REPLAY_FROM_TAG, Bytes::copy_from_slice(&replay_from.to_be_bytes()));
                 }
+                value.unknown_tags = LogEpoch::append(state.log_epoch, value.unknown_tags);
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Update { snapshot_epoch, change } => {
@@ -95,7 +96,7 @@ impl ShareStateRecord {
                     start_offset: change.start_offset,
                     delivery_complete_count: change.complete_count,
                     state_batches: encode_batches!(change.batches, share_update_value),
-                    ..Default::default()
+                    unknown_tags: LogEpoch::append(change.log_epoch, Default::default()),
                 };
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
@@ -122,6 +123,7 @@ impl ShareStateRecord {
 fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareSnapshotValue = decode_value(bytes)?;
     let state = ShareState {
+        log_epoch: LogEpoch::from_tags(&value.unknown_tags),
         state_epoch: value.state_epoch,
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
@@ -138,6 +140,7 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
 fn update(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareUpdateValue = decode_value(bytes)?;
     let change = ShareState {
+        log_epoch: LogEpoch::from_tags(&value.unknown_tags),
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
         complete_count: value.delivery_complete_count,

@@ -5,6 +5,7 @@ use std::fmt;
 
 use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
 
+use super::LogEpoch;
 use crate::StateBatch;
 
 /// Names a share partition. Its text form selects the coordinator.
@@ -45,6 +46,8 @@ pub struct ShareState {
     pub start_offset: Offset,
     /// The number of finished records from the start offset on; -1 if unknown.
     pub complete_count: i32,
+    /// Detects a truncation of the log. `None` if unknown.
+    pub log_epoch: Option<LogEpoch>,
     /// The states of records from the start offset on.
     pub batches: Vec<StateBatch>,
 }
@@ -56,6 +59,7 @@ impl Default for ShareState {
             leader_epoch: NO_EPOCH,
             start_offset: NO_OFFSET,
             complete_count: -1,
+            log_epoch: None,
             batches: Vec::new(),
         }
     }
@@ -76,6 +80,11 @@ impl ShareState {
             leader_epoch: self.leader_epoch.max(change.leader_epoch),
             start_offset: self.start_offset.max(change.start_offset),
             complete_count: if is_late { self.complete_count } else { change.complete_count },
+            log_epoch: if is_late {
+                self.log_epoch
+            } else {
+                change.log_epoch.and(self.log_epoch.max(change.log_epoch))
+            },
             batches: Vec::new(),
         }
     }

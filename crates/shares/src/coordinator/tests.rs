@@ -118,7 +118,15 @@ impl Driver {
 }
 
 fn write(start_offset: Offset, batches: Vec<StateBatch>) -> Operation {
-    Operation::Write(ShareState { state_epoch: 2, leader_epoch: 3, start_offset, complete_count: 0, batches })
+    let log_epoch = (start_offset % 3 > 0).then_some(LogEpoch { epoch: 1, start_offset });
+    Operation::Write(ShareState {
+        state_epoch: 2,
+        leader_epoch: 3,
+        start_offset,
+        complete_count: 0,
+        log_epoch,
+        batches,
+    })
 }
 
 fn batch(first_offset: Offset, last_offset: Offset, state: i8, delivery_count: i16) -> StateBatch {
@@ -256,4 +264,19 @@ fn invalid_and_oversized_state_is_rejected() {
     it.soft.options.max_bytes = 100;
     assert_eq!(it.ask(1, Operation::Initialize { state_epoch: 2, start_offset: 0 }), Err(ErrorCode::PolicyViolation));
     assert_eq!(ShareKey::parse(&key(3).to_string()), Some(key(3)));
+}
+
+#[test]
+fn log_epoch_survives_reads_and_late_writes_but_not_a_write_without_one() {
+    let mut it = Driver::new();
+    it.start(0);
+    for (start_offset, expected) in [(4, Some(4)), (2, Some(4)), (6, None), (5, None), (7, Some(7))] {
+        it.ask(0, write(start_offset, Vec::new())).unwrap();
+        assert_eq!(it.ask(0, Operation::Read(3)).unwrap().log_epoch.map(|it| it.start_offset), expected);
+    }
+    it.ask(0, Operation::Read(4)).unwrap();
+    it.fail_over();
+    assert_eq!(it.ask(0, Operation::Read(5)).unwrap().log_epoch, Some(LogEpoch { epoch: 1, start_offset: 7 }));
+    it.ask(0, Operation::Initialize { state_epoch: 3, start_offset: 9 }).unwrap();
+    assert_eq!(it.ask(0, Operation::Read(5)).unwrap().log_epoch, None);
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use shares::coordinator::{Operation, ShareKey, ShareState};
+use shares::coordinator::{LogEpoch, Operation, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
 use wire::{
@@ -53,6 +53,7 @@ handler! {
     |state| {
         state_epoch: state.state_epoch,
         start_offset: state.start_offset,
+        unknown_tags: LogEpoch::append(state.log_epoch, Default::default()),
         state_batches: encode_batches!(state.batches, was_read)
     }
 }
@@ -64,6 +65,7 @@ handler! {
         leader_epoch: it.leader_epoch,
         start_offset: it.start_offset,
         complete_count: it.delivery_complete_count,
+        log_epoch: LogEpoch::from_tags(&it.unknown_tags),
         batches,
     })),
     |_| {}

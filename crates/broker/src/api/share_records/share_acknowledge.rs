@@ -59,6 +59,7 @@ fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<Par
             batches.entry((topic.topic_id, partition.partition_index)).or_default().extend(listed);
         }
     }
+    batches.retain(|_, listed| !listed.is_empty());
     let named = batches.keys().copied().collect();
     let applied = acknowledgements::apply(context, &session, batches, request.is_renew_ack);
     if epoch == ShareSession::FINAL_EPOCH {

@@ -12,7 +12,7 @@ use groups::{GroupCoordinator, ShareCommand, StateChange, StateFailures, StateOr
 use metadata::ClusterImage;
 use shares::coordinator::{Answer, Command, Operation, PartitionView, ShareKey, ShareState};
 use tokio::time::Instant;
-use types::{ErrorCode, LeaderEpoch, NodeId, SHARE_GROUP_STATE};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_GROUP_STATE};
 
 use super::host::Host;
 use super::{ShareCoordinators, Terms, partition_of};
@@ -63,6 +63,12 @@ impl Persister {
     /// Merges a change into the state.
     pub(crate) async fn write(&self, key: &ShareKey, change: ShareState) -> Result<(), ErrorCode> {
         self.call_until(key, &Operation::Write(change), tasks::now() + TIMEOUT, &|| true).await.map(drop)
+    }
+
+    /// Replaces the state with a start offset. Unlike a write, this can move it back.
+    pub(crate) async fn reset(&self, key: &ShareKey, state_epoch: i32, start_offset: Offset) -> Result<(), ErrorCode> {
+        let operation = Operation::Initialize { state_epoch, start_offset };
+        self.call_until(key, &operation, tasks::now() + TIMEOUT, &|| true).await.map(drop)
     }
 
     /// Reads states without their batches, in the order of the keys.

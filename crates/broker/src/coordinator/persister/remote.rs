@@ -1,6 +1,6 @@
 //! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
 
-use shares::coordinator::{Operation, ShareKey, ShareState};
+use shares::coordinator::{LogEpoch, Operation, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, NodeId};
 use wire::{
@@ -20,6 +20,7 @@ pub(super) async fn ask(
     /// Sends a request for the one partition, and evaluates to that partition of a successful response.
     macro_rules! send {
         ($module:ident::$request:ident $(, $field:ident: $value:expr)*) => {{
+            #[allow(clippy::needless_update, reason = "only a write sets every field")]
             let partitions = vec![$module::Partition { partition: key.partition, $($field: $value,)* ..Default::default() }];
             let topics = vec![$module::Topic { topic_id: key.topic_id, partitions, ..Default::default() }];
             let request = $module::$request { group_id: key.group.clone(), topics, ..Default::default() };
@@ -40,6 +41,7 @@ pub(super) async fn ask(
             let it = send!(read::ReadShareGroupStateRequest, leader_epoch: *leader_epoch);
             (state.state_epoch, state.leader_epoch, state.start_offset) =
                 (it.state_epoch, *leader_epoch, it.start_offset);
+            state.log_epoch = LogEpoch::from_tags(&it.unknown_tags);
             state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
         Operation::Write(change) => {
@@ -49,6 +51,7 @@ pub(super) async fn ask(
                 leader_epoch: change.leader_epoch,
                 start_offset: change.start_offset,
                 delivery_complete_count: change.complete_count,
+                unknown_tags: LogEpoch::append(change.log_epoch, Default::default()),
                 state_batches: encode_batches!(change.batches, write)
             );
         }

@@ -25,7 +25,10 @@ const TOPIC_RESOURCE: i8 = 2;
 
 /// A cluster whose topic has the records `a` and `b`, and a share group that has not fetched yet.
 fn queue(settings: Configs, group: Configs) -> World {
-    let mut world = cluster(&Shape { settings: settings.to_vec(), ..shape(2) }, &[A, B, C], &[]);
+    queue_in(cluster(&Shape { settings: settings.to_vec(), ..shape(2) }, &[A, B, C], &[]), group)
+}
+
+fn queue_in(mut world: World, group: Configs) -> World {
     world.set_configs(GROUP_RESOURCE, GROUP, group);
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
@@ -51,6 +54,24 @@ impl World {
             fields.iter().map(value).collect::<Vec<_>>().join(" ")
         };
         letters.into_iter().map(line).collect()
+    }
+
+    fn reset_share_offset(&mut self, start_offset: Offset) {
+        let partitions = vec![reset::Partition { start_offset, ..Default::default() }];
+        let topics = vec![reset::Topic { topic_name: TOPIC.into(), partitions, ..Default::default() }];
+        let request = AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
+        let mut client = self.client("admin");
+        assert_eq!(self.complete(async move { client.ask(0, &request).await }).unwrap().error_code, 0);
+    }
+
+    /// Stops one broker, and elects another, whose log differs from this offset on.
+    fn elect_unclean(&mut self, old: NodeId, new: NodeId, common_end: Offset) {
+        self.stop(old);
+        self.invariants.forget_records(TOPIC, common_end);
+        self.restart(new);
+        self.run_for(5_000);
+        self.force_elections();
+        self.await_leader(new);
     }
 
     fn share_bytes(&self, broker: NodeId) -> usize {
@@ -233,11 +254,7 @@ fn share_offset_reset_takes_effect_beside_an_old_session() {
     let (world, mut old) = (&mut queue(&[], &[EARLIEST]), Member::new("one", A));
     old.fetch(world, &[]);
     assert_eq!(old.fetch(world, &[(0, Accept), (1, Accept)]), "");
-    let partitions = vec![reset::Partition { start_offset: 1, ..Default::default() }];
-    let topics = vec![reset::Topic { topic_name: TOPIC.into(), partitions, ..Default::default() }];
-    let request = AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
-    let mut client = world.client("admin");
-    assert_eq!(world.complete(async move { client.ask(0, &request).await }).unwrap().error_code, 0);
+    world.reset_share_offset(1);
     let mut new = Member::new("two", A);
     assert_eq!([new.fetch(world, &[]), new.fetch(world, &[])], ["NOT_LEADER_OR_FOLLOWER", "1-1#1"]);
 }
@@ -328,12 +345,71 @@ fn corrupt_batch_header_does_not_make_a_share_group_skip_records() {
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
     for offset in 0..6 {
-        // The base offset, the control flag and the last offset delta.
-        for bit in [7 * 8 + 3, 22 * 8 + 5, 26 * 8 + 2] {
+        // The base offset in both directions, the control and transactional flags, the last offset delta, the value.
+        for bit in [7 * 8, 7 * 8 + 1, 7 * 8 + 2, 7 * 8 + 3, 22 * 8 + 5, 22 * 8 + 4, 26 * 8 + 2, bits - 16] {
             flip(world, A, 0, offset * bits + bit);
             assert_eq!(member.fetch_with(world, &[], |it| it.max_bytes = 1), "CORRUPT_MESSAGE", "{offset}, bit {bit}");
             flip(world, A, 0, offset * bits + bit);
         }
         assert_eq!(member.fetch_with(world, &[], |it| it.max_records = 1), format!("{offset}-{offset}#1"));
+    }
+}
+
+#[test]
+fn share_dead_letter_waits_while_its_record_has_a_corrupt_offset() {
+    let settings = vec![("errors.deadletterqueue.auto.create.topics.enable", "true")];
+    let (mut world, bits) = filled(&Shape { settings, ..shape(1) }, &[A]);
+    world.set_configs(
+        GROUP_RESOURCE,
+        GROUP,
+        &[EARLIEST, TO_DEAD_LETTERS, COPY, ("share.record.lock.duration.ms", "30000")],
+    );
+    let (world, mut member) = (&mut world, Member::new("one", A));
+    let mut client = world.client("admin");
+    world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
+    assert_eq!(member.fetch(world, &[]), "0-5#1");
+    flip(world, A, 0, 3 * bits + 7 * 8);
+    assert_eq!(member.fetch_with(world, &[(3, Reject)], |it| it.max_records = 0), "");
+    assert_eq!(world.dead_letters(&[]), [""; 0]);
+    flip(world, A, 0, 3 * bits + 7 * 8);
+    assert_eq!(world.dead_letters(&["offset", "value"]), ["3 13"]);
+}
+
+#[test]
+fn open_share_session_follows_an_offset_reset() {
+    for replicas in [&[A][..], &[A, B, C][..]] {
+        let world = &mut queue_in(cluster(&shape(1), replicas, &[]), &[EARLIEST]);
+        let mut member = Member { max_wait_ms: 500, ..Member::new("one", A) };
+        assert_eq!(member.fetch(world, &[]), "0-1#1");
+        assert_eq!(member.fetch(world, &[(0, Accept), (1, Accept)]), "");
+        for (start_offset, expected) in [(1, "1-1#1"), (3, "")] {
+            world.reset_share_offset(start_offset);
+            world.run_for(1_000);
+            assert_eq!([member.fetch(world, &[]), member.fetch(world, &[])], ["NOT_LEADER_OR_FOLLOWER", expected]);
+            world.write(A, "c");
+        }
+    }
+}
+
+#[test]
+fn share_group_delivers_the_offsets_that_an_unclean_leader_reuses() {
+    for (first_accepted, written, expected) in [(0, 1, "2-2#1"), (0, 3, "2-4#1"), (1, 3, "0-0#2 2-4#1")] {
+        let world = &mut queue_in(cluster(&shape(1), &[A, B], &[]), &[EARLIEST]);
+        let [mut one, mut two] = [A, B].map(|broker| Member { max_wait_ms: 3_000, ..Member::new("one", broker) });
+        world.stop(B);
+        (0..2).for_each(|_| world.write(A, "lost"));
+        assert_eq!(one.fetch(world, &[]), "0-3#1");
+        let accepted: Vec<_> = (first_accepted..4).map(|offset| (offset, Accept)).collect();
+        assert_eq!(one.fetch_with(world, &accepted, |it| it.share_session_epoch = -1), "");
+        world.run_for(1_000);
+        world.elect_unclean(A, B, 2);
+        (0..written).for_each(|_| world.write(B, "new"));
+        assert_eq!(two.fetch(world, &[]), expected);
+        assert_eq!(two.fetch_with(world, &[(2, Accept)], |it| it.share_session_epoch = -1), "");
+        world.run_for(1_000);
+        // The first log returns. It has more records of the older epoch, and none of the newer one.
+        world.elect_unclean(B, A, 2);
+        let delivered = Member { max_wait_ms: 3_000, ..Member::new("two", A) }.fetch(world, &[]);
+        assert!(delivered.ends_with("2-3#1"), "{delivered}");
     }
 }
