@@ -41,8 +41,7 @@ fn skip_portable_frame(frame: &[u8]) -> Option<&[u8]> {
         }
         let (block, after) = after.split_at_checked((header & !UNCOMPRESSED) as usize)?;
         // Some readers take an empty block for the end mark, and others continue after it.
-        let is_valid =
-            if header & UNCOMPRESSED == 0 { last_literals(block)? >= LAST_LITERALS } else { !block.is_empty() };
+        let is_valid = if header & UNCOMPRESSED == 0 { has_valid_end(block)? } else { !block.is_empty() };
         if !is_valid {
             return None;
         }
@@ -52,9 +51,12 @@ fn skip_portable_frame(frame: &[u8]) -> Option<&[u8]> {
 
 /// The block format requires this many literals at the end of a block. liblz4 checks it, and `lz4_flex` does not.
 pub(super) const LAST_LITERALS: usize = 5;
+/// The last match must start at least this many bytes before the end. liblz4 checks it in blocks that are nearly full.
+pub(super) const LAST_MATCH_MARGIN: usize = 12;
+pub(super) const MIN_MATCH: usize = 4;
 
-/// The number of literals in the last sequence of a compressed block.
-fn last_literals(block: &[u8]) -> Option<usize> {
+/// Does a compressed block keep [`LAST_LITERALS`] and [`LAST_MATCH_MARGIN`]?
+fn has_valid_end(block: &[u8]) -> Option<bool> {
     let length = |nibble: u8, at: &mut usize| {
         let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);
         while continues {
@@ -63,18 +65,18 @@ fn last_literals(block: &[u8]) -> Option<usize> {
         }
         Some(length)
     };
-    let mut at = 0;
+    let (mut at, mut last_match) = (0, LAST_MATCH_MARGIN);
     loop {
         let token = *block.get(at)?;
         at += 1;
         let literals = length(token >> 4, &mut at)?;
         at += literals;
         if at == block.len() {
-            return Some(literals);
+            return Some(literals >= LAST_LITERALS && last_match + literals >= LAST_MATCH_MARGIN);
         }
         // The offset of the match, then its length.
         at += 2;
-        length(token & 0x0f, &mut at)?;
+        last_match = MIN_MATCH + length(token & 0x0f, &mut at)?;
     }
 }
 

@@ -115,6 +115,23 @@ fn lz4_block_that_ends_too_soon_after_a_match_is_recompressed() {
 }
 
 #[test]
+fn lz4_block_whose_last_match_starts_in_the_last_twelve_bytes_is_recompressed() {
+    let records = records();
+    let (head, tail) = (&records[..records.len() - 30], &records[records.len() - 5..]);
+    for last_match in 4..=8u8 {
+        // Three matches of 25 bytes in total, then five literals.
+        let matches = [1, 0, 11 - last_match, 1, 0, last_match - 4, 1, 0];
+        let block = [&[(head.len() as u8) << 4 | 0x06][..], head, &matches, &[0x50], tail].concat();
+        let frame = [&LZ4_HEADER[..], &lz4_block(&block), &LZ4_END].concat();
+        if last_match < 7 {
+            assert_recompressed(Codec::Lz4, &[&frame]);
+        } else {
+            assert_kept(Codec::Lz4, &frame);
+        }
+    }
+}
+
+#[test]
 fn unusual_snappy_and_zstd_framing_is_recompressed() {
     let framed = compressed(Codec::Snappy, &records());
     let little_endian_versions = [1, 0, 0, 0, 1, 0, 0, 0];

@@ -7,11 +7,11 @@ use twox_hash::XxHash32;
 use super::{Output, take_number};
 use crate::codec::UNPACK_CHUNK;
 use crate::codec::lz4::{
-    BLOCK_CHECKSUMS, CONTENT_CHECKSUM, CONTENT_SIZE, INDEPENDENT_BLOCKS, LAST_LITERALS, MAGIC, UNCOMPRESSED,
+    BLOCK_CHECKSUMS, CONTENT_CHECKSUM, CONTENT_SIZE, INDEPENDENT_BLOCKS, LAST_LITERALS, LAST_MATCH_MARGIN, MAGIC,
+    MIN_MATCH, UNCOMPRESSED,
 };
 
 const VERSION: u8 = 0x40;
-const MIN_MATCH: usize = 4;
 /// Short copies have a fixed length, and may write this far past the end of their data.
 const SLACK: usize = 32;
 
@@ -70,7 +70,7 @@ fn decode_growing(block: &[u8], max_block: usize, output: &mut Output<'_>) -> Op
 /// Returns the decoded length. A block is a list of sequences: token, literals, match offset, match length.
 #[inline(never)]
 fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
-    let mut at = 0;
+    let (mut at, mut last_match) = (0, LAST_MATCH_MARGIN);
     loop {
         let (token, offset) = match rest.first_chunk::<18>() {
             // At most 14 literals, and not the last sequence.
@@ -87,7 +87,7 @@ fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
                 output.get_mut(at..at + literals)?.copy_from_slice(rest.split_off(..literals)?);
                 at += literals;
                 if rest.is_empty() {
-                    return (literals >= LAST_LITERALS).then_some(at);
+                    return (literals >= LAST_LITERALS && last_match + literals >= LAST_MATCH_MARGIN).then_some(at);
                 }
                 (token, take_number(&mut rest, 2)? as usize)
             }
@@ -102,6 +102,7 @@ fn decode_block(mut rest: &[u8], output: &mut [u8]) -> Option<usize> {
             repeat(output.get_mut(from..at + length)?, offset)?;
         }
         at += length;
+        last_match = length;
     }
 }
 
