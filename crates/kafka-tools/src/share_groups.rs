@@ -91,7 +91,6 @@ impl ShareGroups {
                         &mut printed,
                         &format!("Executing share group command failed due to {}", exception(&error)),
                     );
-                    printed.fail();
                 }
             }
             [group] if self.reset_offsets => offsets::reset(&self, &admin, group, &mut printed).await?,
@@ -125,17 +124,19 @@ impl ShareGroups {
 
     /// DeleteGroups applies to groups of every type, so the type is checked first.
     async fn delete(&self, admin: &Admin, printed: &mut Printed) -> Result<(), Failure> {
-        let (known, mut deleted, mut failed) = (listed(admin, Vec::new()).await?, Vec::new(), Vec::new());
-        for id in java::texts(self.groups(admin).await?) {
+        let known = admin.describe_groups(self.groups(admin).await?).await;
+        let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+        for id in java::copied(known.keys().cloned().collect(), |id: &String| java::string_hash(id)) {
             let name = format!("'{}'", terminal::name(&id));
-            let error = match known.iter().find(|group| group.group_id == id) {
-                None => Some(format!("java.lang.IllegalArgumentException: Group {name} is not a share group.")),
-                Some(group) if group.state != "Empty" => {
+            let error = match &known[&id] {
+                Err(error) => Some(exception(error)),
+                Ok(group) if group.kind != GroupKind::Share => {
+                    Some(format!("java.lang.IllegalArgumentException: Group {name} is not a share group."))
+                }
+                Ok(group) if group.state != "Empty" => {
                     Some(format!("{}: Share group {name} is not EMPTY.", class(ErrorCode::NonEmptyGroup)))
                 }
-                Some(_) => {
-                    admin.delete_groups([&id]).await.into_values().find_map(Result::err).map(|it| exception(&it))
-                }
+                Ok(_) => admin.delete_groups([&id]).await.into_values().find_map(Result::err).map(|it| exception(&it)),
             };
             match error {
                 Some(error) => failed.push(format!("* Group {name} could not be deleted due to: {error}")),
