@@ -46,8 +46,9 @@ async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
     }
     Ok(Group {
         group_state: Str::from_static(group.state()),
-        group_epoch: group.epoch,
-        assignment_epoch: group.target_epoch,
+        // A group that AlterShareGroupOffsets created may have no record of an epoch. Kafka reports 1 then.
+        group_epoch: group.epoch.max(1),
+        assignment_epoch: group.target_epoch.max(1),
         assignor_name: Str::from_static("simple"),
         members,
         ..Group::default()
