@@ -92,8 +92,8 @@ pub(crate) struct Broker {
     pub(crate) throttles: Arc<Throttles>,
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
     pub(crate) selects_by_rack: bool,
-    /// `vltava.coalescing.ms`.
-    pub(crate) coalescing: Duration,
+    /// `vltava.fetch.pause.max.ms`.
+    pub(crate) max_fetch_pause: Duration,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) markers: Arc<MarkerWriter>,

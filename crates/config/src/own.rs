@@ -13,9 +13,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.idle.poll.us" Int = Is("0"), Between(0, 10000), Medium, ReadOnly, Yes;
         "While requests arrive less than this many microseconds apart, one thread busy-polls for the next one. This \
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."
-    "vltava.coalescing.ms" Int = Is("2"), Between(0, 100), Medium, ReadOnly, Yes;
-        "How long small requests of a busy client may be delayed, so that they share a round of replication or a Fetch \
-         response. A client that waits for each record is not delayed. 0 disables coalescing."
+    "vltava.fetch.pause.max.ms" Int = Is("8"), Between(0, 100), Medium, ReadOnly, Yes;
+        "The longest pause between two small responses to a consumer that fetches at least 100 partitions without a \
+         fetch session. The pause saves CPU time on the broker and the client. 0 disables it."
     "vltava.metrics.listener" Str = Is("localhost:9644"), HostPortOrEmpty, Medium, ReadOnly, Yes;
         "The `host:port` of the HTTP endpoint for metrics and health checks. An empty value disables it."
     "vltava.connect.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;

@@ -31,6 +31,9 @@ const CHECK_AFTER: Duration = Duration::from_millis(500);
 /// Fetches partitions from one leader.
 pub(super) struct Fetcher {
     parts: Arc<FetcherParts>,
+    /// The same, behind a reference count that no other fetcher writes.
+    #[expect(clippy::redundant_allocation, reason = "the outer count is the purpose")]
+    own_parts: Arc<Arc<FetcherParts>>,
     leader: NodeId,
     mailbox: Arc<Mailbox>,
     partitions: HashMap<Key, Followed>,
@@ -58,6 +61,7 @@ impl Fetcher {
     pub(super) fn new(parts: Arc<FetcherParts>, leader: NodeId, mailbox: Arc<Mailbox>) -> Fetcher {
         Fetcher {
             max_silence: parts.options.max_silence,
+            own_parts: Arc::new(parts.clone()),
             parts,
             leader,
             mailbox,
@@ -187,7 +191,7 @@ impl Fetcher {
         }
         let (max_wait, socket_timeout) = (self.parts.options.max_wait, self.parts.options.socket_timeout);
         let max_wait = next_retry.map_or(max_wait, |due| max_wait.min(due + Duration::from_millis(1)));
-        let (parts, leader, began) = (self.parts.clone(), self.leader, tasks::now());
+        let (parts, leader, began) = (self.own_parts.clone(), self.leader, tasks::now());
         let alarm = self.alarm.clone();
         let overdue = async {
             alarm.at(began + max_wait + CHECK_AFTER.min(socket_timeout)).await;

@@ -206,7 +206,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         isr: Arc::new(isr),
         throttles,
         selects_by_rack: selects_by_rack(settings),
-        coalescing: tasks::millis(settings.get_long("vltava.coalescing.ms")),
+        max_fetch_pause: tasks::millis(settings.get_long("vltava.fetch.pause.max.ms")),
         groups,
         transactions: Arc::new(transactions),
         markers,

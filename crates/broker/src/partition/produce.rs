@@ -168,10 +168,9 @@ impl Partition {
     pub(crate) fn write_queued(&self, readers: &Precedence) {
         self.write_log();
         self.log_has_grown(readers);
-        self.wake_followers();
     }
 
-    /// The write alone; [`Partition::log_has_grown`] and [`Partition::wake_followers`] must follow.
+    /// The write alone; [`Partition::log_has_grown`] must follow.
     pub(crate) fn write_log(&self) {
         // A large batch was written when it was queued: no second thread is woken for nothing.
         if !(self.log.is_slow() && self.log.is_written()) {

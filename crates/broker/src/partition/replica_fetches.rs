@@ -109,16 +109,6 @@ impl Drop for Subscription {
 }
 
 impl Partition {
-    /// Does any follower fetch this partition from here?
-    pub(crate) fn is_replicated(&self) -> bool {
-        self.replica_fetches.has_any.load(Ordering::Relaxed)
-    }
-
-    /// The log has grown.
-    pub(crate) fn wake_followers(&self) {
-        self.replica_fetches.mark();
-    }
-
     /// Marks this slot of a session whenever the log, the ISR or the role changes, and if wanted the high watermark.
     pub(crate) fn subscribe(
         self: Arc<Partition>,

@@ -158,7 +158,7 @@ impl Partition {
         }
     }
 
-    /// The leader's log has grown, so the high watermark may move.
+    /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub(crate) fn log_has_grown(&self, readers: &Precedence) {
         self.log.record_end();
         let has_moved = match &mut *self.role.lock() {
@@ -173,6 +173,7 @@ impl Partition {
             }
             Role::Follower { .. } => return,
         };
+        self.replica_fetches.mark();
         self.context.activity.lag.raise();
         if has_moved {
             self.context.activity.high_watermarks.raise();

@@ -1,7 +1,6 @@
 //! What a handler is given: the request's `Context` and its connection's `Session`.
 
 mod charge;
-mod coalescer;
 mod forward;
 mod mutations;
 mod node_ref;
@@ -10,7 +9,6 @@ mod peer;
 mod rejected_batches;
 mod session;
 
-pub(crate) use coalescer::InFlight;
 pub(crate) use forward::Forwarded;
 pub(crate) use mutations::Mutations;
 pub(crate) use node_ref::{NodeRef, NodeRefs};

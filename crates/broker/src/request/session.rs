@@ -13,7 +13,6 @@ use security::DecisionCache;
 use tokio::sync::Notify;
 use wire::describe_activity_response::Client;
 
-use super::coalescer::Coalescer;
 use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
 use crate::activity::{ClientUsage, Connected, Registration, shortened};
@@ -52,7 +51,6 @@ pub(crate) struct Session {
     may_hang: AtomicBool,
     peer: PeerState,
     consumer: Mutex<KeptConsumer>,
-    coalescer: Coalescer,
     alarm: Alarm,
     rejected_batches: RejectedBatches,
     usage: ClientUsage,
@@ -91,7 +89,6 @@ impl Session {
             may_hang: AtomicBool::new(false),
             peer: PeerState::default(),
             consumer: Mutex::default(),
-            coalescer: Coalescer::default(),
             alarm: Alarm::default(),
             rejected_batches: RejectedBatches::default(),
         })
@@ -118,10 +115,6 @@ impl Session {
     /// What its user may do, as far as requests have wanted it.
     pub(crate) fn decisions(&self) -> &Mutex<DecisionCache> {
         &self.decisions
-    }
-
-    pub(crate) fn coalescer(&self) -> &Coalescer {
-        &self.coalescer
     }
 
     /// The timer for requests that wait in the connection's task.
@@ -221,7 +214,6 @@ impl Session {
         // Followers and consumers wake up after all writes, and so get them in one response.
         queued.iter().for_each(|partition| partition.write_log());
         queued.iter().for_each(|partition| partition.log_has_grown(&self.readers));
-        self.coalescer.written(queued.into_iter());
     }
 
     /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all

@@ -47,22 +47,11 @@ impl Connection {
         Some(Connection { network: network.clone(), client_id, random, end, correlation: 0, cut: None, is_deaf: false })
     }
 
-    fn encode<R: Request>(&mut self, version: i16, request: &R) -> bytes::Bytes {
-        self.correlation += 1;
-        let encoded = frame::request_frame(self.correlation, Some(&self.client_id), version, request);
-        encoded.and_then(Encoded::into_bytes).expect("requests of scripted clients can be encoded")
-    }
-
-    /// Sends a request without a delay or a fault.
-    pub(super) fn send_now<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        let frame = self.encode(version, request);
-        self.end.outbound.send_after(Duration::ZERO, frame);
-        self.correlation
-    }
-
     /// Sends a request; gives back its number.
     pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        let frame = self.encode(version, request);
+        self.correlation += 1;
+        let encoded = frame::request_frame(self.correlation, Some(&self.client_id), version, request);
+        let frame = encoded.and_then(Encoded::into_bytes).expect("requests of scripted clients can be encoded");
         let below = |limit: u64| self.random.next_u64() % limit;
         let mut delay_ms = if below(20) == 0 { below(200) } else { below(3) };
         if self.cut.is_none() && below(1000) < self.network.breaks() {

@@ -2,8 +2,8 @@
 //! throughout.
 
 mod best_log;
-mod coalescing;
 mod detection;
+mod fetch_pause;
 mod fetch_state;
 
 use std::path::Path;

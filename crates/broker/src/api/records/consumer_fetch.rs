@@ -17,11 +17,11 @@ use crate::metrics::TopicCounts;
 use crate::partition::{Isolation, Partition, Read, ReadRequest};
 use crate::request::Context;
 
-/// A consumer that gets at least this much in a response is never delayed.
-const LARGE_RESPONSE: usize = 64 * 1024;
-/// The pause of a consumer without a session grows with each multiple of this many partitions, up to a factor.
-const PARTITIONS_PER_PAUSE: usize = 100;
-const MAX_PAUSE_FACTOR: usize = 4;
+/// A consumer that names fewer partitions in a request is never paused.
+const WIDE_FETCH: usize = 100;
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(20);
+/// With this many record bytes for each named partition, the list of partitions is a small part of the cost.
+const BYTES_PER_PARTITION: usize = 1024;
 
 /// What the partitions of one request share.
 pub(super) struct Reader<'c> {
@@ -144,13 +144,13 @@ impl Reader<'_> {
         pass
     }
 
-    /// A consumer that has just drained a few records from several partitions will soon find a few more. A pause before
-    /// its next read makes the responses fewer and larger (`vltava.coalescing.ms`).
+    /// Without a session, each request and response lists all partitions. While a few records keep arriving on several
+    /// of them, a pause before the next read makes the responses fewer and larger.
     pub(super) fn pause_after(&self, pass: &Pass) -> Option<Duration> {
+        let named = self.named.as_ref().map(Vec::len).filter(|&named| named >= WIDE_FETCH)?;
         let has_several = pass.results.iter().filter(|it| it.1.length() > 0).nth(1).is_some();
-        let factor = self.named.as_ref().map_or(1, |it| it.len().div_ceil(PARTITIONS_PER_PAUSE).min(MAX_PAUSE_FACTOR));
-        (has_several && !pass.is_urgent && pass.bytes < LARGE_RESPONSE * factor)
-            .then(|| self.context.node.broker().coalescing * factor as u32)
+        (has_several && !pass.is_urgent && pass.bytes < named * BYTES_PER_PARTITION)
+            .then(|| self.context.node.broker().max_fetch_pause.min(PAUSE_PER_PARTITION * named as u32))
     }
 
     fn visible_end(&self, offsets: Offsets) -> i64 {

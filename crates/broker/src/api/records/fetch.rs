@@ -125,8 +125,8 @@ async fn read_or_wait(
     let (node, mut is_expired, mut parked) = (&reader.context.node, max_wait.is_zero(), None);
     let (alarm, deadline) = (reader.context.session.alarm(), tasks::now() + max_wait);
     let next_read = consumer.lock().partitions.next_read.take();
-    if let Some(moment) = next_read.filter(|_| min_bytes > 0) {
-        alarm.at(moment.min(deadline)).await;
+    if let Some(moment) = next_read.filter(|&moment| min_bytes > 0 && moment > tasks::now()) {
+        tasks::sleep_until(moment.min(deadline)).await;
     }
     loop {
         let (waiter, count) = {

@@ -15,7 +15,6 @@ use batch::BatchError;
 use observe::Seldom;
 use security::Operation;
 use storage::{StorageError, VerificationGuard};
-use tokio::time::Instant;
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP};
 use wire::produce_request::{PartitionData, TopicData};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};
@@ -24,7 +23,7 @@ use wire::{ProduceRequest, ProduceResponse, Records};
 use super::leader_hints;
 use super::produce_transaction::{self, Verified};
 use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
-use crate::request::{Context, InFlight, Outcome};
+use crate::request::{Context, Outcome};
 
 /// Kafka's own tools use this client id where they may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -70,8 +69,7 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
     let mut doors: Vec<Door> = request.topic_data.iter().map(|topic| door(&context, topic, acks)).collect();
     let mut verified = Verified::default();
-    let is_transactional = produce_transaction::is_transactional(&request);
-    if is_transactional {
+    if produce_transaction::is_transactional(&request) {
         // Waits are boxed: their state would be allocated and copied for every request that has none.
         match Box::pin(produce_transaction::verify(&context, &request, &doors, || postponed = Some(session.postpone())))
             .await
@@ -81,15 +79,10 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
         }
     }
     let mut queue = Queue::of(&context, request, doors, &verified, &from);
-    let mut in_flight = None;
     if let Some(_postponed) = postponed {
         // The connection has settled its other requests long ago, so this one writes what it has queued.
         queue.placed.iter().for_each(|placed| placed.on.write_queued(context.session.readers()));
     } else if !queue.placed.is_empty() {
-        if acks == -1 && !is_transactional && queue.placed[0].on.is_replicated() {
-            let bytes = queue.placed.iter().map(|placed| placed.bytes).sum();
-            in_flight = Some(session.coalescer().begin(bytes, context.node.broker().coalescing));
-        }
         context.session.has_queued_on(queue.placed.iter().map(|placed| &placed.on));
         context.session.settled().await;
     }
@@ -104,7 +97,7 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
         // The records are written: two names must not keep their buffer while the disk takes its time.
         context.detach();
         responses.iter_mut().for_each(|topic| topic.name = topic.name.detached());
-        Box::pin(wait_until_safe(&context, waiting, in_flight, timeout_ms, &mut responses)).await;
+        Box::pin(wait_until_safe(&context, waiting, timeout_ms, &mut responses)).await;
     }
     let mut response = ProduceResponse { responses, ..ProduceResponse::default() };
     leader_hints::add_to_produce(&context, &mut response);
@@ -351,13 +344,7 @@ fn record_errors(error: &AppendError, most: usize) -> Vec<RecordError> {
     told.collect()
 }
 
-async fn wait_until_safe(
-    context: &Context,
-    waiting: Vec<Waiting>,
-    mut in_flight: Option<InFlight<'_>>,
-    timeout_ms: i32,
-    responses: &mut [Response],
-) {
+async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i32, responses: &mut [Response]) {
     let deadline = context.node.deadline_in(timeout_ms);
     let delayed = &context.node.metrics.produces;
     let _held = delayed.hold();
@@ -365,7 +352,12 @@ async fn wait_until_safe(
     waiting.iter().filter(|it| it.records.needs_disk).for_each(|it| it.on.begin_sync_up_to(it.records.end));
     for Waiting { topic, partition, on, records } in waiting {
         if records.needs_isr {
-            wait_for_isr(context, &on, records, in_flight.as_mut(), deadline).await;
+            // The usual wait uses the connection's timer.
+            tokio::select! {
+                biased;
+                () = on.decided(records.term, records.end) => {}
+                () = context.session.alarm().at(deadline) => {}
+            }
         }
         let code = on.acknowledged(records, deadline).await;
         if code == ErrorCode::RequestTimedOut {
@@ -376,29 +368,5 @@ async fn wait_until_safe(
             *answer =
                 PartitionResponse { current_leader: current_leader(context, code, &on), ..refused(answer.index, code) };
         }
-    }
-}
-
-/// Waits on the connection's timer, and wakes the followers when the records have been held long enough.
-async fn wait_for_isr(
-    context: &Context,
-    partition: &Partition,
-    records: Unacknowledged,
-    in_flight: Option<&mut InFlight<'_>>,
-    deadline: Instant,
-) {
-    let timeout = async {
-        if let Some(in_flight) = in_flight
-            && let Some(until) = in_flight.held_until
-        {
-            context.session.alarm().at(until).await;
-            in_flight.release();
-        }
-        context.session.alarm().at(deadline).await;
-    };
-    tokio::select! {
-        biased;
-        () = partition.decided(records.term, records.end) => {}
-        () = timeout => {}
     }
 }

@@ -25,7 +25,7 @@ fn view(response: FetchResponse) -> View {
         .collect()
 }
 
-fn fetch(session_id: i32, session_epoch: i32, offsets: &BTreeMap<i32, i64>) -> FetchRequest {
+pub(super) fn fetch(session_id: i32, session_epoch: i32, offsets: &BTreeMap<i32, i64>) -> FetchRequest {
     let partitions = offsets.iter().map(|(&partition, &fetch_offset)| fetch_request::Partition {
         partition,
         fetch_offset,
