@@ -13,7 +13,6 @@ use security::DecisionCache;
 use tokio::sync::Notify;
 use wire::describe_activity_response::Client;
 
-use super::coalescer::Coalescer;
 use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
 use crate::activity::{ClientUsage, Connected, Registration, shortened};
@@ -53,7 +52,6 @@ pub(crate) struct Session {
     may_hang: AtomicBool,
     peer: PeerState,
     consumer: Mutex<KeptConsumer>,
-    coalescer: Coalescer,
     alarm: Alarm,
     share_sessions: ConnectionSessions,
     rejected_batches: RejectedBatches,
@@ -93,7 +91,6 @@ impl Session {
             may_hang: AtomicBool::new(false),
             peer: PeerState::default(),
             consumer: Mutex::default(),
-            coalescer: Coalescer::default(),
             alarm: Alarm::default(),
             share_sessions: ConnectionSessions::default(),
             rejected_batches: RejectedBatches::default(),
@@ -121,10 +118,6 @@ impl Session {
     /// What its user may do, as far as requests have wanted it.
     pub(crate) fn decisions(&self) -> &Mutex<DecisionCache> {
         &self.decisions
-    }
-
-    pub(crate) fn coalescer(&self) -> &Coalescer {
-        &self.coalescer
     }
 
     /// The timer for requests that wait in the connection's task.
@@ -232,7 +225,6 @@ impl Session {
         // Followers and consumers wake up after all writes, and so get them in one response.
         queued.iter().for_each(|partition| partition.write_log());
         queued.iter().for_each(|partition| partition.log_has_grown(&self.readers));
-        self.coalescer.written(queued.into_iter());
     }
 
     /// Returns when what this request queued is written. The connection does that, and polls again, once it has started all
