@@ -8,6 +8,7 @@ import java.util.Optional;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 public class Worker {
@@ -42,9 +43,13 @@ public class Worker {
                     done.append("done ").append(delivery);
                 }
             }
-            var results = consumer.commitSync(Duration.ofSeconds(5));
-            if (!results.isEmpty() && results.values().stream().allMatch(Optional::isEmpty)) {
-                System.out.print(done);
+            try {
+                var results = consumer.commitSync(Duration.ofSeconds(5));
+                if (!results.isEmpty() && results.values().stream().allMatch(Optional::isEmpty)) {
+                    System.out.print(done);
+                }
+            } catch (TimeoutException unconfirmed) {
+                System.err.println(unconfirmed);
             }
         }
     }
