@@ -47,7 +47,7 @@ def check_pushes(both: compare.Comparison, nodes: Cluster, address: str) -> None
         with urllib.request.urlopen(f"http://{address}/metrics", timeout=TIMEOUT_SECONDS) as response:
             page = response.read().decode()
         labels = rf'\{{client_id="{client}",.*' if client else ""
-        return [float(it) for it in re.findall(rf"^{name}{labels} (\S+)$", page, re.M)]
+        return [float(it) for it in re.findall(rf"^{name}{labels} (\S+)$", page, re.MULTILINE)]
 
     def java(tool: str, line: str) -> None:
         code, out, err = both.theirs(tool, ["--bootstrap-server", nodes.bootstrap, *line.split()])
@@ -75,9 +75,9 @@ def check_pushes(both: compare.Comparison, nodes: Cluster, address: str) -> None
         for producer in producers:
             producer.produce(TOPIC, b"value")
             producer.flush(TIMEOUT_SECONDS)
-        return any(values("kafka_client_producer_connection_creation_total", "pushing-c"))
+        return any(values("kafka_client_producer_request_latency_avg", "pushing-c"))
 
-    both.holds("the librdkafka producer reports its connections", wait_for("librdkafka's push", produce))
+    both.holds("the librdkafka producer reports its latency", wait_for("librdkafka's push", produce))
     settings = nodes.client_settings | {"client.id": "pushing-c", "group.id": "g"}
     with closing(confluent_kafka.Consumer(settings)) as consumer:
         consumer.subscribe([TOPIC])

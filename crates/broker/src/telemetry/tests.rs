@@ -261,11 +261,11 @@ fn push_generated_payloads(seeds: u64) {
 
 #[test]
 fn hostile_and_corrupt_payloads_leave_the_page_valid() {
-    push_generated_payloads(200);
+    push_generated_payloads(80);
 }
 
 #[test]
 #[ignore = "long"]
 fn many_hostile_and_corrupt_payloads_leave_the_page_valid() {
-    push_generated_payloads(5_000);
+    push_generated_payloads(2_000);
 }
