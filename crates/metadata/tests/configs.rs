@@ -210,7 +210,7 @@ fn features_go_up_and_down_as_far_as_everybody_supports() {
         ("metadata.version", 22, UnsafeDowngrade),
         ("metadata.version", 22, Upgrade),
         ("metadata.version", 25, SafeDowngrade),
-        ("metadata.version", 31, Upgrade),
+        ("metadata.version", 34, Upgrade),
         ("metadata.version", 0, SafeDowngrade),
         ("transaction.version", 3, Upgrade),
         ("transaction.version", -1, SafeDowngrade),
