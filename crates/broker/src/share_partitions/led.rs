@@ -256,9 +256,10 @@ impl LedPartition {
         session: &ShareSession,
         limits: &FetchLimits,
         from: Offset,
+        is_redelivery: bool,
         isolation: Isolation,
     ) -> Result<Fetched, ErrorCode> {
-        let scanned = match scan::batches(&self.partition, from, limits, isolation) {
+        let scanned = match scan::batches(&self.partition, from, limits, is_redelivery, isolation) {
             Ok(Some(scanned)) => scanned,
             Ok(None) => return Ok(Fetched::Nothing),
             // The log start offset has just moved, or the segment was replaced.
@@ -301,8 +302,9 @@ impl Attachment {
             return Ok(Fetched::Pending);
         }
         let isolation = state.config.isolation;
+        let is_redelivery = state.machine.as_ref().is_some_and(|it| from < it.start_offset() + it.usage().in_flight);
         drop(state);
-        self.led.acquire(session, limits, from, isolation)
+        self.led.acquire(session, limits, from, is_redelivery, isolation)
     }
 }
 

@@ -77,17 +77,21 @@ pub(super) fn read(
 }
 
 /// The batches from an offset on, until they have enough records for the fetch.
+///
+/// A redelivery reads them in full from the file, so that a read error or corruption cannot use up their attempts.
 pub(super) fn batches(
     partition: &Partition,
     from: Offset,
     limits: &FetchLimits,
+    is_redelivery: bool,
     isolation: Isolation,
 ) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
     let Some(slice) = read.slice else { return Ok(None) };
+    let slice = if is_redelivery { FileSlice { bytes: None, ..slice } } else { slice };
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
-    let mut headers = Headers::new(partition, &slice);
+    let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &slice) };
     let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
     while headers.position < slice.length && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
@@ -139,11 +143,21 @@ struct Headers<'s> {
     last_size: u32,
     /// The remaining batches of the last verified read.
     verified: Bytes,
+    /// Every batch gets a CRC check.
+    checks_all: bool,
 }
 
 impl<'s> Headers<'s> {
     fn new(partition: &'s Partition, slice: &'s FileSlice) -> Headers<'s> {
-        Headers { partition, slice, position: 0, buffered: Bytes::new(), last_size: u32::MAX, verified: Bytes::new() }
+        Headers {
+            partition,
+            slice,
+            position: 0,
+            buffered: Bytes::new(),
+            last_size: u32::MAX,
+            verified: Bytes::new(),
+            checks_all: false,
+        }
     }
 
     fn fill(&mut self, needed: u32) -> Result<(), ErrorCode> {
@@ -165,7 +179,8 @@ impl<'s> Headers<'s> {
         }
         // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
         let may_be_from_disk = self.slice.bytes.is_none() && expected.start < self.partition.log().recovery_point();
-        if may_be_from_disk
+        if self.checks_all
+            || may_be_from_disk
             || has_no_records(&header)
             || header.count().checked_sub(1) != Some(header.last_offset_delta())
         {

@@ -413,3 +413,14 @@ fn share_group_delivers_the_offsets_that_an_unclean_leader_reuses() {
         assert!(delivered.ends_with("2-3#1"), "{delivered}");
     }
 }
+
+#[test]
+fn unreadable_record_does_not_use_up_its_share_deliveries() {
+    let (world, mut member) = (&mut queue_in(cluster(&shape(1), &[A], &[]), &[EARLIEST]), Member::new("one", A));
+    assert_eq!(member.fetch(world, &[]), "0-1#1");
+    let value_bit = (super::batch("a").len() - 2) * 8;
+    flip(world, A, 0, value_bit);
+    assert_eq!(member.fetch(world, &[(0, Release)]), "CORRUPT_MESSAGE");
+    flip(world, A, 0, value_bit);
+    assert_eq!(member.fetch(world, &[]), "0-0#2");
+}
