@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use groups::{TopicFacts, TopicView, Usage};
 use metadata::ClusterImage;
 use shares::coordinator::PartitionView;
-use types::{Str, Uuid};
+use types::{LeaderEpoch, Str, Uuid};
 
 use super::Persister;
 
@@ -41,8 +41,9 @@ impl ClusterTopics {
 }
 
 impl PartitionView for ClusterTopics {
-    fn has_partition(&self, topic_id: Uuid, partition: i32) -> bool {
-        self.image.load().topic_by_id(topic_id).is_some_and(|topic| topic.partitions.contains_key(&partition))
+    fn leader_epoch(&self, topic_id: Uuid, partition: i32) -> Option<LeaderEpoch> {
+        let image = self.image.load();
+        image.topic_by_id(topic_id)?.partitions.get(&partition).map(|it| it.leader_epoch)
     }
 }
 

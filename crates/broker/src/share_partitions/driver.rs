@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::OffsetReset;
 use observe::Seldom;
 use shares::StateBatch;
-use shares::coordinator::ShareState;
+use shares::coordinator::{LogEpoch, ShareState};
 use shares::partition::{SharePartition, StateWrite};
 use types::{ErrorCode, Offset};
 
@@ -159,8 +159,9 @@ impl LedPartition {
         }
         let is_truncated = self.follow_truncation(&mut stored).await?;
         let (start_offset, end) = (stored.start_offset, end_of(stored.start_offset, &stored.batches));
+        let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
         // A first start offset is stored before any delivery: another leader would choose a later one.
-        if is_new || is_truncated || (stored.log_epoch.is_none() && end > self.partition.log_start()) {
+        if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
             let finished = stored.batches.iter().filter(|it| it.state.is_final());
             let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
             let (complete_count, batches) = (count.try_into().unwrap_or(i32::MAX), stored.batches.clone());
@@ -178,8 +179,8 @@ impl LedPartition {
 
     /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
     async fn follow_truncation(&self, stored: &mut ShareState) -> Result<bool, ErrorCode> {
-        let (from, to) =
-            (end_of(stored.start_offset, &stored.batches), truncation::common_end(&self.partition, stored)?);
+        let from = end_of(stored.start_offset, &stored.batches);
+        let to = truncation::common_end(&self.partition, stored.log_epoch, from)?;
         if from <= to {
             return Ok(false);
         }
@@ -224,7 +225,8 @@ impl LedPartition {
     /// `end` is the offset after the last one that has a stored state, with this write.
     async fn write(&self, state_epoch: i32, write: StateWrite, end: Offset) -> Result<(), ErrorCode> {
         let StateWrite { start_offset, complete_count, batches } = write;
-        let (leader_epoch, log_epoch) = (self.leader_epoch, truncation::epoch_before(&self.partition, end)?);
+        let leader_epoch = self.leader_epoch;
+        let log_epoch = truncation::epoch_before(&truncation::epochs_of(&self.partition)?, end);
         let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, batches };
         self.flush_log(end).await?;
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {

@@ -1,30 +1,65 @@
 //! Compares a group's stored state with the log. After an unclean election or the loss of the log's tail, new records
 //! get offsets that the group has finished. The state of these offsets must be removed, or the group would skip them.
 
+use batch::Header;
 use shares::coordinator::{LogEpoch, ShareState};
-use types::{ErrorCode, NO_EPOCH, Offset};
+use storage::EpochStart;
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
-use crate::partition::Partition;
+use super::scan;
+use crate::partition::{Isolation, Partition};
 
-/// The leader epoch of the record before this offset.
-pub(super) fn epoch_before(partition: &Partition, end: Offset) -> Result<Option<LogEpoch>, ErrorCode> {
+/// The epochs of a log that this broker leads.
+pub(super) fn epochs_of(partition: &Partition) -> Result<Vec<EpochStart>, ErrorCode> {
     let epochs = partition.log().epoch_starts().map_err(|error| error.code())?;
     // A follower may have replaced its records.
     partition.check_leader(NO_EPOCH)?;
-    let found = epochs.iter().rfind(|it| it.start_offset < end);
-    Ok(found.map(|it| LogEpoch { epoch: it.epoch, start_offset: it.start_offset }))
+    Ok(epochs)
 }
 
-/// The offset from which this log may differ from the one that the state describes.
-pub(super) fn common_end(partition: &Partition, stored: &ShareState) -> Result<Offset, ErrorCode> {
-    let Some(known) = stored.log_epoch else { return Ok(partition.log_end()) };
-    let end = match partition.epoch_end(known.epoch)? {
-        (NO_EPOCH, _) => partition.log_end(),
-        (epoch, end) if epoch == known.epoch => end,
-        // This log lacks the epoch, and may have older records at its offsets.
-        (_, end) => end.min(known.start_offset),
+/// The leader epoch of the record at this offset, or -1.
+pub(super) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> LeaderEpoch {
+    epochs.iter().rfind(|it| it.start_offset <= offset).map_or(NO_EPOCH, |it| it.epoch)
+}
+
+/// The leader epoch of the record before this offset.
+pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoch> {
+    let EpochStart { epoch, start_offset } = *epochs.iter().rfind(|it| it.start_offset < end)?;
+    Some(LogEpoch::Record { epoch, start_offset, previous: epoch_at(epochs, start_offset - 1) })
+}
+
+/// The offset from which this log may differ from the one that a state describes. The state ends before `end`.
+pub(super) fn common_end(partition: &Partition, known: Option<LogEpoch>, end: Offset) -> Result<Offset, ErrorCode> {
+    let Some(known) = known else { return Ok(partition.log_end()) };
+    let common = match (common_by_epochs(&epochs_of(partition)?, known), known) {
+        (Some(common), _) => common,
+        // A replica that was copied after compaction lacks the epochs whose records were all removed.
+        (None, LogEpoch::Record { start_offset, .. })
+            if first_batch_offset(partition, start_offset).is_some_and(|first| first >= end) =>
+        {
+            start_offset
+        }
+        // The logs can differ anywhere.
+        (None, _) => 0,
     };
-    Ok(end.max(partition.log_start()))
+    Ok(common.min(partition.log_end()).max(partition.log_start()))
+}
+
+/// Two logs with the same epoch are equal until it ends in one of them. `None` if this log has no known epoch.
+fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
+    let has = |epoch: LeaderEpoch| epochs.iter().any(|it| it.epoch == epoch);
+    let end = |epoch: LeaderEpoch| epochs.iter().find(|it| it.epoch > epoch).map_or(Offset::MAX, |it| it.start_offset);
+    match known {
+        LogEpoch::Reset(epoch) => Some(end(epoch)),
+        LogEpoch::Record { epoch, .. } if has(epoch) => Some(end(epoch)),
+        LogEpoch::Record { start_offset, previous, .. } => has(previous).then(|| end(previous).min(start_offset)),
+    }
+}
+
+/// The base offset of the first batch that a read at this offset returns.
+fn first_batch_offset(partition: &Partition, offset: Offset) -> Option<Offset> {
+    let bytes = scan::read(partition, offset, 1, true, Isolation::Uncommitted).ok()?.slice?.read().ok()?;
+    Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
 }
 
 /// Removes the state from this offset on.
@@ -32,4 +67,45 @@ pub(super) fn truncate(stored: &mut ShareState, end: Offset) {
     (stored.start_offset, stored.log_epoch) = (stored.start_offset.min(end), None);
     stored.batches.retain(|batch| batch.first_offset < end);
     stored.batches.iter_mut().for_each(|batch| batch.last_offset = batch.last_offset.min(end - 1));
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Random;
+
+    use super::*;
+
+    /// A log is the list of its records' epochs.
+    fn starts(log: &[LeaderEpoch]) -> Vec<EpochStart> {
+        let mut epochs: Vec<_> =
+            log.iter().zip(0..).map(|(&epoch, start_offset)| EpochStart { epoch, start_offset }).collect();
+        epochs.dedup_by_key(|it| it.epoch);
+        epochs
+    }
+
+    #[test]
+    fn common_end_is_exact_or_unknown_after_any_elections() {
+        for seed in 0..200 {
+            let random = Random::seeded(seed);
+            let below = |limit: usize| random.next_u64() as usize % limit;
+            let mut logs: Vec<Vec<LeaderEpoch>> = vec![vec![0; 6]];
+            for epoch in 1..8 {
+                let mut log = logs[below(logs.len())].clone();
+                log.truncate(log.len().saturating_sub(below(4)));
+                log.resize(log.len() + 1 + below(4), epoch);
+                logs.push(log);
+            }
+            for old in &logs {
+                let known = epoch_before(&starts(old), old.len() as Offset).unwrap();
+                for new in &logs {
+                    let equal = old.iter().zip(new).take_while(|(a, b)| a == b).count();
+                    let shorter = old.len().min(new.len()) as Offset;
+                    match common_by_epochs(&starts(new), known) {
+                        Some(common) => assert_eq!(common.min(shorter), equal as Offset, "{old:?} {new:?}"),
+                        None => assert!(starts(&old[equal..]).len() > 1 || equal == 0, "{old:?} {new:?}"),
+                    }
+                }
+            }
+        }
+    }
 }

@@ -5,7 +5,7 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 
 use super::ledger::Entry;
 use super::record::{Snapshot, Value, record_bytes};
-use super::{ShareCoordinator, ShareKey, ShareState, Soft, merge};
+use super::{LogEpoch, ShareCoordinator, ShareKey, ShareState, Soft, merge};
 
 /// An operation on one share partition. An epoch of -1 is not checked.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl ShareCoordinator {
         let entry = self.entries.get(key);
         let value = match operation {
             Operation::Initialize { state_epoch, start_offset } => {
-                initialize(entry, soft, now, state_epoch, start_offset)?
+                initialize(key, entry, soft, now, state_epoch, start_offset)?
             }
             Operation::Read(leader_epoch) => {
                 let entry = led_at(entry, leader_epoch)?;
@@ -70,6 +70,7 @@ impl ShareCoordinator {
 }
 
 fn initialize(
+    key: &ShareKey,
     entry: Option<&Entry>,
     soft: &Soft,
     now: Now,
@@ -87,12 +88,13 @@ fn initialize(
         }
         _ => {}
     }
+    let partition_epoch = soft.partitions.leader_epoch(key.topic_id, key.partition);
     let state = ShareState {
         state_epoch: stored.map_or(state_epoch, |it| it.state_epoch.max(state_epoch)),
         leader_epoch: stored.map_or(NO_EPOCH, |it| it.leader_epoch),
         start_offset,
         complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
-        log_epoch: None,
+        log_epoch: partition_epoch.filter(|_| start_offset > 0).map(LogEpoch::Reset),
         batches: Vec::new(),
     };
     Ok(Some(snapshot(entry, state, now)))

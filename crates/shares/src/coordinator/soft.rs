@@ -5,14 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use machine::{Now, Share, Total};
-use types::{Offset, Uuid};
+use types::{LeaderEpoch, Offset, Uuid};
 
 use super::{ShareCoordinator, ShareKey};
 
 /// The partitions of the cluster.
 pub trait PartitionView: Debug + Send + Sync {
+    /// The current leader epoch of the partition, if it exists.
+    fn leader_epoch(&self, topic_id: Uuid, partition: i32) -> Option<LeaderEpoch>;
+
     /// Whether the partition exists now.
-    fn has_partition(&self, topic_id: Uuid, partition: i32) -> bool;
+    fn has_partition(&self, topic_id: Uuid, partition: i32) -> bool {
+        self.leader_epoch(topic_id, partition).is_some()
+    }
 }
 
 /// The settings of a share coordinator, with Kafka's defaults.

@@ -19,8 +19,8 @@ struct Topic {
 }
 
 impl PartitionView for Topic {
-    fn has_partition(&self, _: Uuid, _: i32) -> bool {
-        !self.is_deleted.load(Ordering::Relaxed)
+    fn leader_epoch(&self, _: Uuid, _: i32) -> Option<i32> {
+        (!self.is_deleted.load(Ordering::Relaxed)).then_some(3)
     }
 }
 
@@ -117,8 +117,12 @@ impl Driver {
     }
 }
 
+fn record_epoch(start_offset: Offset) -> LogEpoch {
+    LogEpoch::Record { epoch: 1, start_offset, previous: 0 }
+}
+
 fn write(start_offset: Offset, batches: Vec<StateBatch>) -> Operation {
-    let log_epoch = (start_offset % 3 > 0).then_some(LogEpoch { epoch: 1, start_offset });
+    let log_epoch = (start_offset % 3 > 0).then_some(record_epoch(start_offset));
     Operation::Write(ShareState {
         state_epoch: 2,
         leader_epoch: 3,
@@ -272,11 +276,15 @@ fn log_epoch_survives_reads_and_late_writes_but_not_a_write_without_one() {
     it.start(0);
     for (start_offset, expected) in [(4, Some(4)), (2, Some(4)), (6, None), (5, None), (7, Some(7))] {
         it.ask(0, write(start_offset, Vec::new())).unwrap();
-        assert_eq!(it.ask(0, Operation::Read(3)).unwrap().log_epoch.map(|it| it.start_offset), expected);
+        assert_eq!(it.ask(0, Operation::Read(3)).unwrap().log_epoch, expected.map(record_epoch));
     }
     it.ask(0, Operation::Read(4)).unwrap();
     it.fail_over();
-    assert_eq!(it.ask(0, Operation::Read(5)).unwrap().log_epoch, Some(LogEpoch { epoch: 1, start_offset: 7 }));
+    assert_eq!(it.ask(0, Operation::Read(5)).unwrap().log_epoch, Some(record_epoch(7)));
     it.ask(0, Operation::Initialize { state_epoch: 3, start_offset: 9 }).unwrap();
-    assert_eq!(it.ask(0, Operation::Read(5)).unwrap().log_epoch, None);
+    it.fail_over();
+    assert_eq!(it.ask(0, Operation::Read(6)).unwrap().log_epoch, Some(LogEpoch::Reset(3)));
+    let change = ShareState { state_epoch: 3, start_offset: 9, log_epoch: Some(record_epoch(7)), ..Default::default() };
+    it.ask(0, Operation::Write(change)).unwrap();
+    assert_eq!(it.ask(0, Operation::Read(6)).unwrap().log_epoch, Some(record_epoch(7)));
 }
