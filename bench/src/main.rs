@@ -67,7 +67,7 @@ enum Verb {
     /// The `vltava-client` producer of the failover benchmarks.
     #[command(hide = true)]
     Producer(own_producer::Options),
-    /// Fetches Apache Kafka from Maven Central (about 127 MB).
+    /// Fetches Apache Kafka from Maven Central.
     KafkaJars {
         /// Where the jars go.
         #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
