@@ -5,6 +5,7 @@ import os
 import random
 import re
 import subprocess
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -13,7 +14,7 @@ from brokers import INTEROP, KAFKA_LIBS, Cluster
 from servers import TIMEOUT_SECONDS, VLTAVA, wait_for
 from topics import expect
 
-from deliveries import SEED
+from deliveries import IS_APACHE, SEED
 from workers import Queue, Worker
 
 
@@ -39,6 +40,9 @@ def contents(records: list[Any]) -> list[str]:
 
 
 def redrive(queue: Queue, flags: str, expected: int, error: str = "") -> None:
+    # Apache Kafka's dead letters have no topic id.
+    if IS_APACHE and "recreated" not in error and "--skip-missing" not in flags:
+        flags += " --allow-unverified"
     result = json.loads(queue.run(f"groups redrive {queue.name} --json {flags}", error))
     expect(result["records"] == expected, f"redrive {flags} of {queue.name}: {result}")
 
@@ -63,7 +67,20 @@ def check_redrive(nodes: Cluster, report: Callable[[str], None]) -> None:
             redrive(queue, flags, expected)
         expect(contents(queue.records()) == contents(originals * 2), "redrive has changed or lost records")
         check_failed_redrive(Queue(nodes, f"missing-{copies}", 1, copies), copies)
+    if not IS_APACHE:
+        check_unverified_redrive(Queue(nodes, "unverified", 1, False))
     report("redrive restores generated records once, and stops at those that it cannot restore")
+
+
+def check_unverified_redrive(queue: Queue) -> None:
+    queue.run(f"produce {queue.name}", text="a\nb\n")
+    producer, flags = queue.producer(), f"--execute --allow-topic {queue.name}"
+    for offset, more in [("0", {}), ("1", {"vltava.dlq.leader.epoch": "99"})]:
+        source = {"topic": queue.name, "partition": "0", "offset": offset, "group": queue.name}
+        producer.produce(f"dlq.{queue.name}", headers={f"__dlq.errors.{key}": it for key, it in source.items()} | more)
+    producer.flush(TIMEOUT_SECONDS)
+    redrive(queue, flags, 0, "--allow-unverified")
+    redrive(queue, f"{flags} --allow-unverified", 1, "the log was truncated")
 
 
 def check_failed_redrive(queue: Queue, copies: bool) -> None:
@@ -79,8 +96,12 @@ def check_failed_redrive(queue: Queue, copies: bool) -> None:
     queue.run(f"kafka-topics --delete --topic {queue.name}")
     queue.run(f"topics create {queue.name}")
     redrive(queue, "--execute", 0, "was deleted")
-    queue.run(f"produce {queue.name}", text="x\ny\n")
-    redrive(queue, "--execute", 0, "differs" if copies else "is newer")
+    # These records are older than the dead letters, as they are in a restored topic.
+    producer, earlier_ms = queue.producer(), int(time.time() - 3600) * 1000
+    for value in "xy":
+        producer.produce(queue.name, value, timestamp=earlier_ms)
+    producer.flush(TIMEOUT_SECONDS)
+    redrive(queue, "--execute", 0, "differs" if copies else "recreated")
     if copies:
         redrive(queue, "--execute --use-copies", 0, "--allow-topic")
     redrive(queue, f"--execute --use-copies --skip-missing --allow-topic {queue.name}", 2 if copies else 0)

@@ -15,7 +15,7 @@ use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 use wire::produce_request::{PartitionData, TopicData};
 use wire::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest, create_topics_request};
 
-use super::{LedPartition, ShareParts, scan};
+use super::{LedPartition, ShareParts, scan, truncation};
 use crate::controller_link::Routed;
 use crate::live_config::{LiveConfig, set_for};
 use crate::partition::{Isolation, Partition, Precedence, ProduceFrom, Unacknowledged};
@@ -49,6 +49,8 @@ enum DeadLetterError {
     NotEnabled,
     #[error("reading the record failed with {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
     Read(ErrorCode),
+    #[error("reading the partition's leader epochs failed with {0}; check its leader and its log directory")]
+    Epochs(ErrorCode),
     #[error("the record cannot be copied: {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
     Batch(#[from] BatchError),
     #[error("the write failed with {0}; check the topic's leader, ISR, max.message.bytes, cleanup.policy and ACLs")]
@@ -125,13 +127,15 @@ impl LedPartition {
     fn build(&self, due: &[DeadLetter], copies: bool, max_bytes: usize) -> Result<(Bytes, usize), DeadLetterError> {
         let (mut builder, now_ms) = (BatchBuilder::new(0), self.shares.parts.clock.now_ms());
         let mut originals = Originals { partition: &self.partition, batch: None };
-        let number = self.key.partition.to_string();
+        let (number, topic_id) = (self.key.partition.to_string(), self.key.topic_id.to_string());
+        let epochs = truncation::epochs_of(&self.partition).map_err(DeadLetterError::Epochs)?;
         for letter in due {
             let record = match copies.then(|| originals.find(letter.offset)).transpose() {
                 Err(_) if !builder.is_empty() => break,
                 found => found?.flatten(),
             };
             let (offset, count) = (letter.offset.to_string(), letter.delivery_count.to_string());
+            let epoch = truncation::epoch_at(&epochs, letter.offset).to_string();
             let headers = [
                 ("__dlq.errors.topic", self.partition.topic_name()),
                 ("__dlq.errors.partition", number.as_str()),
@@ -139,6 +143,9 @@ impl LedPartition {
                 ("__dlq.errors.group", self.key.group.as_str()),
                 ("__dlq.errors.delivery.count", count.as_str()),
                 ("__dlq.errors.message", letter.cause.message()),
+                // A recreated topic and an unclean leader reuse offsets.
+                ("vltava.dlq.topic.id", topic_id.as_str()),
+                ("vltava.dlq.leader.epoch", epoch.as_str()),
             ];
             let missing = (copies && record.is_none()).then_some((MISSING_HEADER, "true"));
             let headers =

@@ -290,6 +290,9 @@ fn share_group_creates_its_dead_letter_topic_and_marks_deleted_records() {
     member.fetch(world, &[]);
     member.fetch(world, &[(0, Reject)]);
     assert_eq!(world.dead_letters(&["offset", "value", "missing"]), ["0  -"]);
+    let topic_id = world.machine(1).node().unwrap().cluster.image().topic_id(TOPIC).unwrap();
+    let epoch = world.registration().leader_epoch;
+    assert_eq!(world.dead_letters(&["topic.id", "leader.epoch"]), [format!("{topic_id} {epoch}")]);
     world.set_configs(GROUP_RESOURCE, GROUP, &[COPY]);
     world.write(A, "c");
     world.write(A, "d");
@@ -411,6 +414,21 @@ fn share_group_delivers_the_offsets_that_an_unclean_leader_reuses() {
         world.elect_unclean(B, A, 2);
         let delivered = Member { max_wait_ms: 3_000, ..Member::new("two", A) }.fetch(world, &[]);
         assert!(delivered.ends_with("2-3#1"), "{delivered}");
+    }
+}
+
+#[test]
+fn share_offset_reset_does_not_skip_the_records_of_a_later_unclean_leader() {
+    for (start_offset, expected) in [(1, "1-4#1"), (4, "2-4#1")] {
+        let world = &mut queue_in(cluster(&shape(1), &[A, B], &[]), &[EARLIEST]);
+        world.stop(B);
+        (0..2).for_each(|_| world.write(A, "lost"));
+        world.run_for(1_000);
+        world.reset_share_offset(start_offset);
+        world.run_for(1_000);
+        world.elect_unclean(A, B, 2);
+        (0..3).for_each(|_| world.write(B, "new"));
+        assert_eq!(Member { max_wait_ms: 3_000, ..Member::new("one", B) }.fetch(world, &[]), expected);
     }
 }
 

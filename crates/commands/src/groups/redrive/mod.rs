@@ -15,7 +15,7 @@ use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
 use terminal::pairs::{default, set};
-use types::TopicPartition;
+use types::{TopicPartition, Uuid};
 use vltava_client::{
     Admin, CommittedOffset, ConfigResource, ConsumerRecord, Delivery, DescribeConfigs, Producer, ProducerConfig,
     ProducerRecord,
@@ -25,7 +25,6 @@ use super::partitions_of;
 use reader::Reader;
 
 const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
-const HEADER_PREFIX: &[u8] = b"__dlq.errors.";
 /// The dead letters between two commits. An interrupted run repeats at most this many.
 const COMMIT_INTERVAL: usize = 500;
 /// A leader change can write a dead letter twice. This many records are remembered to send each once.
@@ -58,9 +57,9 @@ pub(crate) struct Redrive {
     /// Skip dead letters whose record cannot be restored, instead of stopping there.
     #[arg(long)]
     skip_missing: bool,
-    /// Accept an original record whose timestamp is later than that of its dead letter.
+    /// Trust the offset in a dead letter that has neither a topic id nor a copy, as Apache Kafka writes it.
     #[arg(long)]
-    ignore_timestamps: bool,
+    allow_unverified: bool,
     /// Also send to compacted topics, where a record replaces any newer value of its key.
     #[arg(long)]
     allow_compacted: bool,
@@ -141,13 +140,23 @@ impl Redrive {
         Ok(report)
     }
 
-    /// Checks that the record at a dead letter's offset is its original. The topic may have been recreated.
-    fn original(&self, letter: &ConsumerRecord, found: Option<ConsumerRecord>) -> Result<ConsumerRecord, &'static str> {
-        let found = found.ok_or("was deleted or aborted")?;
+    /// Checks that the record at a dead letter's offset, in the topic with this id, is its original.
+    fn original(
+        &self,
+        letter: &ConsumerRecord,
+        found: ConsumerRecord,
+        topic_id: Uuid,
+    ) -> Result<ConsumerRecord, &'static str> {
+        let expected_id = header(letter, "vltava.dlq.topic.id");
+        let expected_epoch = header(letter, "vltava.dlq.leader.epoch").and_then(|it| it.parse::<i32>().ok());
         if has_copy(letter) && (&found.key, &found.value) != (&letter.key, &letter.value) {
             Err("differs from the dead letter's copy")
-        } else if !has_copy(letter) && found.timestamp_ms > letter.timestamp_ms && !self.ignore_timestamps {
-            Err("is newer than its dead letter (if the topic was not recreated, add --ignore-timestamps)")
+        } else if expected_id.is_some_and(|id| id.parse::<Uuid>().ok() != Some(topic_id)) {
+            Err("is not the original, because the topic was recreated")
+        } else if expected_epoch.zip(found.leader_epoch).is_some_and(|(expected, actual)| expected != actual) {
+            Err("is not the original, because the log was truncated")
+        } else if expected_id.is_none() && !has_copy(letter) && !self.allow_unverified {
+            Err("cannot be verified (if the topic was neither recreated nor truncated, add --allow-unverified)")
         } else if found.headers.iter().any(|header| str::from_utf8(&header.key).is_err()) {
             Err("has a header name that is not UTF-8")
         } else {
@@ -196,7 +205,7 @@ impl Run<'_> {
                 break;
             };
             let next = letter.offset + 1;
-            if header(&letter, "group") == Some(self.options.group.as_str()) {
+            if header(&letter, "__dlq.errors.group") == Some(self.options.group.as_str()) {
                 self.send(letter).await?;
             }
             range.start = next;
@@ -212,7 +221,11 @@ impl Run<'_> {
         if self.seen.len() >= MAX_REMEMBERED {
             self.seen.clear();
         }
-        let record = match self.options.original(&letter, found) {
+        let checked = match found {
+            Some(found) => self.options.original(&letter, found, self.originals.topic_id(&target.topic).await?),
+            None => Err("was deleted or aborted"),
+        };
+        let record = match checked {
             Ok(_) if !self.seen.insert((target.clone(), offset)) => return Ok(()),
             Ok(original) => original,
             Err(_) if self.options.use_copies && has_copy(&letter) => ConsumerRecord { headers: Vec::new(), ..letter },
@@ -313,12 +326,18 @@ fn has_copy(letter: &ConsumerRecord) -> bool {
 }
 
 fn header<'a>(letter: &'a ConsumerRecord, name: &str) -> Option<&'a str> {
-    let found = letter.headers.iter().rfind(|it| it.key.strip_prefix(HEADER_PREFIX) == Some(name.as_bytes()))?;
+    let found = letter.headers.iter().rfind(|it| it.key[..] == *name.as_bytes())?;
     str::from_utf8(found.value.as_deref()?).ok()
 }
 
 /// The partition and the offset of the original record.
 fn source(letter: &ConsumerRecord) -> Option<(TopicPartition, i64)> {
-    let partition = TopicPartition::new(header(letter, "topic")?, header(letter, "partition")?.parse().ok()?);
-    Some((partition, header(letter, "offset")?.parse().ok().filter(|offset| (0..i64::MAX).contains(offset))?))
+    let partition = TopicPartition::new(
+        header(letter, "__dlq.errors.topic")?,
+        header(letter, "__dlq.errors.partition")?.parse().ok()?,
+    );
+    Some((
+        partition,
+        header(letter, "__dlq.errors.offset")?.parse().ok().filter(|offset| (0..i64::MAX).contains(offset))?,
+    ))
 }

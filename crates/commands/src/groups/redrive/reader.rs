@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use terminal::exit::Failure;
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, TopicPartition};
+use types::{ErrorCode, TopicPartition, Uuid};
 use vltava_client::{Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
 const FETCH_BYTES: usize = 256 * 1024;
@@ -17,11 +17,24 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Reader {
     admin: Admin,
     fetched: BTreeMap<TopicPartition, FetchedRecords>,
+    /// The topic ids that were looked up since the last fetch.
+    topic_ids: BTreeMap<String, Uuid>,
 }
 
 impl Reader {
     pub(super) fn new(admin: &Admin) -> Reader {
-        Reader { admin: admin.clone(), fetched: BTreeMap::new() }
+        Reader { admin: admin.clone(), fetched: BTreeMap::new(), topic_ids: BTreeMap::new() }
+    }
+
+    /// The id of a topic, looked up after the last fetch, so that a topic that is recreated during a run is noticed.
+    pub(super) async fn topic_id(&mut self, topic: &str) -> Result<Uuid, AdminError> {
+        if let Some(id) = self.topic_ids.get(topic) {
+            return Ok(*id);
+        }
+        let described = self.admin.describe_topics([topic]).await.remove(topic).transpose()?;
+        let id = described.ok_or(AdminError::Unanswered("describe_topics"))?.id;
+        self.topic_ids.insert(topic.to_owned(), id);
+        Ok(id)
     }
 
     /// The offsets that a partition has.
@@ -68,6 +81,7 @@ impl Reader {
 
     /// Fetches from the start of the range. If there are no records, it narrows the range to what the log has.
     async fn fetch(&mut self, partition: &TopicPartition, range: &mut Range<i64>) -> Result<(), AdminError> {
+        self.topic_ids.clear();
         let wanted = [(partition.clone(), range.start)];
         match self.admin.fetch_records(&wanted, FETCH_BYTES, IsolationLevel::ReadCommitted).await.remove(partition) {
             Some(Ok(records)) if records.size() > 0 => {
