@@ -173,12 +173,12 @@ const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve
 const KAFKA_TOOLS: Layers = &[
     &["date_format", "deprecated", "java", "patterns", "printed"],
     &["arguments", "exceptions", "formatter"],
-    &["consumer_groups", "features", "server"],
-    &["streams_application_reset"],
-    &["acls", "broker_api_versions", "client_metrics", "cluster", "configs", "connect", "console_consumer", "console_producer",
-      "consumer_perf_test", "delegation_tokens", "delete_records", "dump_log", "get_offsets", "groups",
-      "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test", "reassign_partitions", "storage",
-      "streams_groups", "topics", "transactions"],
+    &["broker_api_versions", "console_consumer", "consumer_groups", "consumer_perf_test", "features", "server"],
+    &["cluster", "console_share_consumer", "streams_application_reset"],
+    &["acls", "client_metrics", "configs", "connect", "console_producer", "delegation_tokens", "delete_records",
+      "dump_log", "get_offsets", "groups", "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test",
+      "reassign_partitions", "share_consumer_perf_test", "share_groups", "storage", "streams_groups", "topics",
+      "transactions"],
 ];
 
 #[test]
@@ -198,7 +198,7 @@ const CLIENT: Layers = &[
     &["admin", "coordinator_link"],
     &["classic_member", "producer"],
     &["consumer"],
-    &["fetch_records"],
+    &["fetch_records", "share"],
 ];
 
 #[test]
