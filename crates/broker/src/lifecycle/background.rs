@@ -66,7 +66,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     // One task for each directory, so that a slow disk does not delay the others.
     for directory in node.directories.with_metadata().cloned() {
         let interval = every("log.flush.offset.checkpoint.interval.ms");
-        repeat_blocking(node, group, interval, move |node| checkpoint(node, &directory));
+        group.spawn(super::checkpoints::run(node.clone(), group.clone(), directory, interval));
     }
     log_memory::limit_tails(node);
     let written = Arc::new(AtomicU64::new(0));
@@ -171,14 +171,6 @@ fn spare_descriptors(node: &Node) {
                  limit (ulimit -n)"
             );
         });
-    }
-}
-
-fn checkpoint(node: &Node, directory: &Arc<LogDirectory>) {
-    for (_, logs) in usable(node).filter(|(other, _)| Arc::ptr_eq(other, directory)) {
-        if let Err(error) = directory.checkpoint(&logs) {
-            tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the recovery points");
-        }
     }
 }
 

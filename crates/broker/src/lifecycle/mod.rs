@@ -13,6 +13,7 @@
 mod advertised;
 pub(crate) mod assemble;
 mod background;
+mod checkpoints;
 mod exposure;
 mod failures;
 mod identity;

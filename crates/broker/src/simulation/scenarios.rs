@@ -2,6 +2,7 @@
 //! throughout.
 
 mod best_log;
+mod checkpoints;
 mod detection;
 mod fetch_pause;
 mod fetch_state;

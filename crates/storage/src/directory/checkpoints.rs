@@ -33,14 +33,23 @@ impl LogDirectory {
     /// that fails keeps its old recovery point, and does not keep the others from theirs; the first failure is given back. One that was
     /// deleted since the list was made is none.
     pub fn checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        let raised = self.raise_recovery_points(logs);
+        self.write_checkpoint(logs).and(raised)
+    }
+
+    /// The first part of [`LogDirectory::checkpoint`], for any of the logs.
+    pub fn raise_recovery_points(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         // A simulated disk needs a repeatable order.
         let changed = if self.disk.is_memory() { 0 } else { logs.iter().filter(|log| log.needs_checkpoint()).count() };
         let threads = (changed / LOGS_PER_THREAD).min(MAX_CHECKPOINT_THREADS);
         let results = on_threads(threads, logs, |log| log.raise_recovery_point(true));
-        let failure = results.into_iter().filter(|it| !matches!(it, Err(StorageError::Deleted { .. }))).collect();
+        results.into_iter().filter(|it| !matches!(it, Err(StorageError::Deleted { .. }))).collect()
+    }
+
+    /// The second part, which needs all logs of the directory.
+    pub fn write_checkpoint(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         self.write_recovery_points(logs)?;
-        self.write_log_starts(logs)?;
-        failure
+        self.write_log_starts(logs)
     }
 
     /// Writes the recovery points as they are.

@@ -1,0 +1,63 @@
+//! The periodic checkpoints of one log directory. Each log gets one in every interval. With many busy logs they are
+//! spread over the interval, because a burst of fsyncs delays appends.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use storage::{Log, LogDirectory};
+
+use crate::node::Node;
+use crate::tasks::{self, Group};
+
+/// Up to this many busy logs take their checkpoints together, at the end of the interval.
+const MAX_BURST: usize = 16;
+const MIN_STEP: Duration = Duration::from_millis(50);
+/// Until the file has a log's new recovery point, a recovery may have to read its whole active segment.
+const MAX_FILE_LAG: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(node: Arc<Node>, group: Group, directory: Arc<LogDirectory>, interval: Duration) {
+    // A step fails only if it panics; the next round tries again.
+    let step = |logs: Vec<Arc<Log>>, writes_files: bool| {
+        let (node, directory) = (node.clone(), directory.clone());
+        group.blocking(move || checkpoint(&node, &directory, &logs, writes_files))
+    };
+    loop {
+        // The first quarter shows which logs are busy.
+        tasks::sleep(interval / 4).await;
+        let (began, span, logs) = (tasks::now(), interval - interval / 4, logs_of(&node, &directory));
+        let busy = logs.iter().filter(|log| log.recovery_point() < log.log_end_offset()).count();
+        let logs: Vec<Weak<Log>> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
+        if busy <= MAX_BURST {
+            tasks::sleep(span).await;
+            let _ = step(logs_of(&node, &directory), true).await;
+            continue;
+        }
+        let (mut done, mut written) = (0, began);
+        while done < logs.len() {
+            tasks::sleep(MIN_STEP.max(span / logs.len() as u32)).await;
+            // After a slow step, more logs are due, and they get more threads.
+            let now = tasks::now();
+            let due = (((now - began).div_duration_f64(span) * logs.len() as f64) as usize).clamp(done + 1, logs.len());
+            let writes_files = due == logs.len() || now - written >= MAX_FILE_LAG;
+            let next = logs[done..due].iter().filter_map(Weak::upgrade).collect();
+            let _ = step(next, writes_files).await;
+            (done, written) = (due, if writes_files { now } else { written });
+        }
+    }
+}
+
+fn logs_of(node: &Node, directory: &Arc<LogDirectory>) -> Vec<Arc<Log>> {
+    let grouped = node.directories.grouped(&node.all_partitions());
+    grouped.into_iter().filter(|(other, _)| Arc::ptr_eq(other, directory)).flat_map(|(_, logs)| logs).collect()
+}
+
+fn checkpoint(node: &Node, directory: &Arc<LogDirectory>, logs: &[Arc<Log>], writes_files: bool) {
+    if directory.failure().is_some() {
+        return;
+    }
+    let raised = directory.raise_recovery_points(logs);
+    let written = if writes_files { directory.write_checkpoint(&logs_of(node, directory)) } else { Ok(()) };
+    if let Err(error) = written.and(raised) {
+        tracing::error!(directory = %directory.path().display(), %error, "cannot checkpoint the recovery points");
+    }
+}
