@@ -38,6 +38,8 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         ("broker", "lib", _) if tests.starts_with("simulation::") => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
         ("broker", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
+        // In the simulation, the comparison of logs also prevents this election.
+        ("metadata", "metadata", "brokers::hint_delays") => Some("a directed test"),
         ("vltava", "cli", "histories::") => Some("histories"),
         _ => None,
     }
@@ -104,7 +106,7 @@ const CANARIES: &[Canary] = &[
     ("lost-log-counts-as-clean", "broker", "lib", "simulation::scenarios::broker_that_lost"),
     ("forwarded-requests-share-permissions", "broker", "lib", "simulation::scenarios::forwarded_request"),
     ("lease-never-expires", "broker", "lib", "simulation::scenarios::detection::isolated_nodes"),
-    ("hint-elects-uncleanly", "broker", "lib", "simulation::scenarios::false_suspicion"),
+    ("hint-elects-uncleanly", "metadata", "metadata", "brokers::hint_delays"),
     ("no-fsync-at-isr-shrink", "broker", "lib", "simulation::scenarios::last_replica"),
     ("follower-skips-fsync", "broker", "lib", "simulation::scenarios::synced_records"),
     ("proposed-follower-not-awaited", "broker", "lib", "simulation::scenarios::high_watermark_waits"),

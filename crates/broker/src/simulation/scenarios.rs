@@ -185,8 +185,13 @@ fn new_leader_drops_a_late_fetch_response_of_the_old_leader() {
     world.write(A, "committed");
     world.run_for(100);
     world.partition(A, Cut::Outgoing, FOREVER_MS);
+    let old_epoch = world.registration().leader_epoch;
     world.begin(world.send(A, "in flight"));
     world.await_leader(B);
+    // The fetcher drops such a response first, so the partition's own check needs a direct call.
+    let directory = world.machine(B).node().unwrap().directories.at(0).unwrap().clone();
+    let late = world.replica(B).unwrap().append_fetched(old_epoch, &directory, &Bytes::new(), &Default::default());
+    assert_eq!(late.map_err(|error| error.code()), Err(ErrorCode::NotLeaderOrFollower));
     world.network.heal();
     world.settle();
     assert_eq!(world.values(), ["committed"]);
