@@ -196,6 +196,10 @@ async fn end(
             Err(error) if error.is_abortable() => Outcome::Failed,
             Err(_) => Outcome::Unknown,
         };
+    } else {
+        // An abort drops unsent records. They must reach the log, and readers must have time to see them wrongly.
+        let _ = tokio::time::timeout(Duration::from_millis(200), producer.flush()).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let goes_on = match outcome {
         Outcome::Done => true,
