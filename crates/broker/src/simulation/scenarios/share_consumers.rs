@@ -61,7 +61,12 @@ impl World {
         let topics = vec![reset::Topic { topic_name: TOPIC.into(), partitions, ..Default::default() }];
         let request = AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
         let mut client = self.client("admin");
-        assert_eq!(self.complete(async move { client.ask(0, &request).await }).unwrap().error_code, 0);
+        // The client may try a stopped broker first.
+        self.complete(async move {
+            while !client.ask(0, &request).await.is_ok_and(|response| response.error_code == 0) {
+                crate::tasks::sleep(Duration::from_millis(100)).await;
+            }
+        });
     }
 
     /// Stops one broker, and elects another, whose log differs from this offset on.
