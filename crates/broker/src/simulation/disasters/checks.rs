@@ -49,7 +49,11 @@ impl Disaster {
             let reaches_end = held.last().map_or(0, |it| it.0 + 1) >= end;
             !has_gap && reaches_end && written.difference(topic, held, end).is_none()
         };
-        if !after.iter().any(is_whole) || end == 0 {
+        // A corrupt batch stops replication even if compaction may delete its record.
+        let corrupt = self.world.invariants.corrupt_brokers().clone();
+        let copies = shape.nodes().zip(after.iter().zip(unpowered));
+        let mut readable = copies.filter(|(id, (now, earlier))| !corrupt.contains(id) || now == earlier);
+        if !readable.any(|(_, (held, _))| is_whole(held)) || end == 0 {
             self.scattered.insert(topic);
         }
         if !written.destroyed.is_empty() {

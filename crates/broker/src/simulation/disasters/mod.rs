@@ -299,3 +299,9 @@ fn acknowledged_records_survive_many_disasters() {
 fn incomplete_log_is_not_given_up_for_a_dead_leader() {
     run_all([1_798_426_524_683].into_iter());
 }
+
+/// The leader has a corrupt batch, and both other replicas have set their logs aside.
+#[test]
+fn partition_without_an_intact_replica_is_reported() {
+    run_all([5_003].into_iter());
+}
