@@ -74,7 +74,7 @@ async fn strangers_who_have_taken_every_place_keep_nobody_from_logging_in() {
         process.format();
         process.start().await;
         let (door, versions) = (process.address_of("SASL_PLAINTEXT"), ApiVersionsRequest::default());
-        eventually("the second listener is bound", async || tokio::net::TcpStream::connect(door).await.is_ok()).await;
+        eventually("the second listener is bound", async || TcpStream::connect(door).await.is_ok()).await;
         let mut oldest = Client::login(door, "alice").await;
         let mut strangers = Vec::new();
         for _ in 0..LIMIT {
