@@ -1,3 +1,5 @@
+//! Tests of the outbox.
+
 use std::future::poll_fn;
 use std::path::Path;
 
