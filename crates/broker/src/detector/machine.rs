@@ -16,6 +16,7 @@ use wire::probe_request::SilentBroker;
 use wire::{ProbeRequest, ProbeResponse};
 
 use crate::peers::Role;
+use crate::tasks::until_multiple;
 
 /// After this many intervals of silence the controller asks witnesses to check a member.
 const LATE: u32 = 2;
@@ -107,6 +108,8 @@ pub(super) struct Detector {
     interval: Duration,
     view: View,
     last_tick: Duration,
+    /// All nodes tick at the same wall-clock times, so that the controller wakes once for their probes.
+    next_tick: Duration,
     /// The time for which this node had been running at the last tick.
     awake: Duration,
     suspects_nobody_until: Duration,
@@ -129,9 +132,12 @@ impl Machine for Detector {
     type Output = Output;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
-        let now = now.monotonic;
+        let Now { monotonic: now, wall_ms } = now;
         match input {
-            Input::Tick { view, is_blocked } => self.tick(now, view, is_blocked, out),
+            Input::Tick { view, is_blocked } => {
+                self.next_tick = now + until_multiple(wall_ms, self.interval);
+                self.tick(now, view, is_blocked, out);
+            }
             Input::Probed(role, request) => self.probed(now, role, &request, out),
             Input::Responded { target, sent, response } => self.responded(now, target, sent, &response, out),
             Input::Unsupported(target) => {
@@ -150,7 +156,7 @@ impl Machine for Detector {
     }
 
     fn deadline(&self) -> Option<Duration> {
-        Some(self.last_tick + self.interval)
+        Some(self.next_tick)
     }
 }
 

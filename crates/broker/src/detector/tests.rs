@@ -124,3 +124,14 @@ fn large_cluster_sends_one_probe_per_node_and_interval() {
     assert!(nodes.probes <= 10 * (58 + 3));
     assert_eq!(nodes.suspicions, [(0, 59)]);
 }
+
+#[test]
+fn ticks_align_to_the_wall_clock_and_are_never_further_apart_than_the_interval() {
+    let mut detector = Detector::new(0, true, INTERVAL);
+    for wall_ms in (-300..300).chain([i64::MIN, 1_798_000_000_042]) {
+        let tick = Input::Tick { view: View::default(), is_blocked: false };
+        detector.step(Now { monotonic: INTERVAL, wall_ms }, tick, &mut Vec::new());
+        let wait = (detector.deadline().unwrap() - INTERVAL).as_millis() as i64;
+        assert!((1..=100).contains(&wait) && (wall_ms + wait) % 100 == 0, "{wait} ms after {wall_ms}");
+    }
+}

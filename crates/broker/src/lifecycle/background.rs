@@ -127,7 +127,9 @@ fn repeat_blocking(node: &Arc<Node>, group: &Group, every: Duration, work: impl 
     let (node, runner) = (node.clone(), group.clone());
     group.spawn(async move {
         loop {
-            tasks::sleep(every).await;
+            // Frequent work shares one wake-up. Rare work can be heavy, so the nodes must not start it together.
+            let aligned = tasks::until_multiple(node.clock.now_ms(), every);
+            tasks::sleep(if every == FLUSH_CHECK { aligned } else { every }).await;
             let (node, work) = (node.clone(), work.clone());
             // An error means that the work panicked; the next round tries again.
             let _ = runner.blocking(move || work(&node)).await;

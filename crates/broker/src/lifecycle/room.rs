@@ -25,7 +25,8 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             return;
         }
         let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
-        tasks::sleep(if least == Room::Enough { CALM } else { WATCHFUL }).await;
+        let period = if least == Room::Enough { CALM } else { WATCHFUL };
+        tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
     }
 }
 

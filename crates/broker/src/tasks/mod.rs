@@ -108,6 +108,11 @@ pub(crate) fn millis(setting: impl Into<i64>) -> Duration {
     Duration::from_millis(setting.into().clamp(0, 365 * 86_400_000) as u64)
 }
 
+/// The time until the wall clock shows the next multiple of `period`. Timers that expire together share a wake-up.
+pub(crate) fn until_multiple(wall_ms: i64, period: Duration) -> Duration {
+    period.saturating_sub(millis(wall_ms.rem_euclid((period.as_millis() as i64).max(1))))
+}
+
 /// Runs futures in this task, all at once. The results are in the order of the futures.
 pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut slots: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
