@@ -40,6 +40,15 @@ def password_in(secret: str) -> str:
     return f"the secret {secret}; with $igns"
 
 
+def write_certificate(work: Path, folder: Path) -> None:
+    """Lays out the development certificate as a Secret's volume."""
+    folder.mkdir()
+    for name, made in {"tls.key": "server.pem", "tls.crt": "server.pem", "ca.crt": "ca.pem"}.items():
+        label = "PRIVATE KEY" if name == "tls.key" else "CERTIFICATE"
+        blocks = re.findall(f"-----BEGIN {label}.*?END {label}-----", (work / "certs" / made).read_text(), re.DOTALL)
+        (folder / name).write_text("\n".join(blocks))
+
+
 def mount(
     work: Path, stateful_set: Manifest, ordinal: int, binary: Path, localize: Callable[[str], str]
 ) -> tuple[list[str], dict[str, str]]:
@@ -53,13 +62,7 @@ def mount(
         text = re.sub(r"/etc/vltava|/run/vltava|/var/lib/kafka", rf"{pod}\g<0>", text)
         (pod / "etc/vltava" / item["path"]).write_text(text)
     if "tls" in volumes:
-        (pod / "etc/vltava-tls").mkdir()
-        for name, made in {"tls.key": "server.pem", "tls.crt": "server.pem", "ca.crt": "ca.pem"}.items():
-            label = "PRIVATE KEY" if name == "tls.key" else "CERTIFICATE"
-            blocks = re.findall(
-                f"-----BEGIN {label}.*?END {label}-----", (work / "certs" / made).read_text(), re.DOTALL
-            )
-            (pod / "etc/vltava-tls" / name).write_text("\n".join(blocks))
+        write_certificate(work, pod / "etc/vltava-tls")
     (pod / "bin/vltava").symlink_to(binary)
     container = template["spec"]["containers"][0]
     env = {"PATH": f"{pod}/bin:{os.environ['PATH']}", "POD_NAME": f"{stateful_set['metadata']['name']}-{ordinal}"}

@@ -33,7 +33,7 @@ controllers:
 brokers:
   count: 3
   volumeSize: 20Gi
-  # A node uses at most half of the memory limit, and leaves the rest to the page cache.
+  # A node uses at most half of the memory limit, and leaves the rest to the page cache. The minimum is 256Mi.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 2Gi}
@@ -104,6 +104,35 @@ console:
   # Further host names under which browsers reach it, such as that of an Ingress.
   hosts: []
 
+# A Deployment of Connect workers, behind the Service NAME-connect on port 8083.
+connect:
+  enabled: false
+  replicas: 2
+  # Keys of the worker's properties file. Connectors may use the files under /mnt.
+  config: {}
+  # With auth.enabled: a Secret whose key `password` becomes the password of the user `connect`.
+  passwordSecretName: ""
+  # With tls.secretName: a Secret with tls.crt, tls.key and ca.crt for HTTPS.
+  tlsSecretName: ""
+  # An existing account. Empty: the namespace's default, so that connectors lack the nodes' cloud identity.
+  serviceAccountName: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
+# A Deployment of Schema Registries, behind the Service NAME-registry on port 8081. It takes all values of `connect`,
+# and its user is `registry`.
+registry:
+  enabled: false
+  replicas: 2
+  config: {}
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+    limits: {memory: 512Mi}
+
 serviceMonitor:
   enabled: false
   interval: 30s
@@ -120,6 +149,18 @@ examples:
   # With auth.enabled: one of auth.users, with ACLs for that topic and group.
   user: ""
 
+# The nodes' account. A name without `create` selects an existing one. Annotations without a name imply `create`.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
+
+# Added to the nodes' pods, in the format of Kubernetes. A variable KAFKA_SOME_KEY sets some.key, also from a Secret.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+podLabels: {}
 podAnnotations: {}
 podSecurityContext:
   runAsNonRoot: true

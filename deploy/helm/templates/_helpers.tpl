@@ -138,3 +138,38 @@ tolerations: {{ toJson .Values.tolerations }}
   valueFrom:
     secretKeyRef: {name: {{ last . | quote }}, key: password}
 {{- end }}
+
+{{/* A dictionary as a properties file. */}}
+{{- define "vltava.properties" -}}
+{{- range $key, $value := . -}}
+{{ $key }}={{ include "vltava.text" $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{ end -}}
+{{- end }}
+
+{{/* The service account that `serviceAccount` selects, or nothing. */}}
+{{- define "vltava.account" -}}
+{{- with .Values.serviceAccount -}}
+  {{- if or .create .name .annotations }}{{ .name | default (include "vltava.name" $) }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/*
+Adds the user's labels, variables, volumes and mounts to a pod template, in place. The argument is a list of the root
+context, the template, and the values that have `extraEnv`.
+*/}}
+{{- define "vltava.extend" -}}
+{{- $template := index . 1 -}}
+{{- $_ := merge $template.metadata.labels ((first .).Values.podLabels | default dict) -}}
+{{- $container := first $template.spec.containers -}}
+{{- range $value, $to := dict "extraEnv" (list $container "env" "name") "extraVolumeMounts" (list $container "volumeMounts" "mountPath") "extraVolumes" (list $template.spec "volumes" "name") -}}
+  {{- range $extra := get (last $) $value | default list -}}
+    {{- $items := get (first $to) (index $to 1) -}}
+    {{- range $items -}}
+      {{- if eq (get . (last $to)) (get $extra (last $to)) -}}
+        {{- fail (printf "%s has the %s %s, which the pod already uses: choose another one" $value (last $to) (get . (last $to))) -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $_ := set (first $to) (index $to 1) (append $items $extra) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}

@@ -32,6 +32,7 @@
   {{- end -}}
   {{- $_ := set $peering "revision" (dig "metadata" "annotations" "vltava/revision" "" $pod) -}}
   {{- $_ := set $peering "serviceAccount" $pod.spec.serviceAccountName -}}
+  {{- range $pod.spec.initContainers }}{{ if eq .name "rack" }}{{ $_ := set $peering "readsRack" true }}{{ end }}{{ end -}}
   {{- range dig "status" "conditions" list $pod -}}
     {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}{{ $_ := set $peering "isReady" true }}{{ end -}}
   {{- end -}}
@@ -40,8 +41,8 @@
 {{- toJson $found -}}
 {{- end }}
 
-{{/* A volume size in bytes. Kubernetes stores 1024Mi as 1Gi. */}}
+{{/* A quantity in bytes. Kubernetes stores 1024Mi as 1Gi. */}}
 {{- define "vltava.bytes" -}}
-{{- $units := dict "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 -}}
-{{- mul (regexFind "^[0-9]+" .) (get $units (regexFind "[A-Za-z]+$" .) | default 1) -}}
+{{- $units := dict "m" 1e-3 "k" 1e3 "Ki" 0x400 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 -}}
+{{- mulf (regexReplaceAll "[A-Za-z]+$" (toString .) "") (get $units (regexFind "[A-Za-z]+$" (toString .)) | default 1) | int64 -}}
 {{- end }}

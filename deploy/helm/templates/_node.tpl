@@ -43,8 +43,10 @@ spec:
       whenUnsatisfiable: DoNotSchedule
       labelSelector: {matchLabels: {{ toJson $selector }}}
   {{- end }}
+  {{- with include "vltava.account" $ | default (ternary (include "vltava.name" $) "" $hasRack) }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
   {{- if $hasRack }}
-  serviceAccountName: {{ include "vltava.name" $ }}
   initContainers:
     - name: rack
       {{- include "vltava.container" $ | nindent 6 }}
@@ -146,6 +148,7 @@ spec:
 {{- $context := dict "Values" $root.Values "Release" $root.Release "Chart" $root.Chart "Files" $root.Files "role" (last .) -}}
 {{- $template := include "vltava.nodeTemplate" $context | fromYaml -}}
 {{- with $template.Error }}{{ fail . }}{{ end -}}
+{{- include "vltava.extend" (list $root $template (pick $root.Values "extraEnv" "extraVolumes" "extraVolumeMounts")) -}}
 {{- $_ := set $template.metadata.annotations "vltava/revision" (toJson $template | sha256sum) -}}
 {{- toYaml $template -}}
 {{- end }}

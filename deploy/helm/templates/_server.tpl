@@ -84,7 +84,5 @@ super.users: User:admin
     {{- $_ := set $keys "super.users" (print (get $keys "super.users") ";User:ANONYMOUS") -}}
   {{- end -}}
 {{- end -}}
-{{- range $key, $value := $keys -}}
-{{ $key }}={{ include "vltava.text" $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
-{{ end -}}
+{{- include "vltava.properties" $keys -}}
 {{- end }}

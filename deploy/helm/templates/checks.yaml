@@ -14,6 +14,18 @@
   {{- fail "controllers.count may be 1 only for a single combined node: after the loss of its volume, the only controller would start a new cluster under the brokers" -}}
 {{- end -}}
 
+{{- $budget := max 0x10000000 (get $v.config "vltava.memory.bytes" | int64) -}}
+{{- range $set := include "vltava.sets" . | fromYaml -}}
+  {{- with ((get $v $set.values).resources.limits).memory -}}
+    {{- if lt (include "vltava.bytes" . | int64) $budget -}}
+      {{- fail (printf "%s.resources.limits.memory is %v, but a node may use %dMi (vltava.memory.bytes, at least 256Mi): raise the limit, best to twice that" $set.values . (div $budget 0x100000)) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- range $label, $_ := pick ($v.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "vltava/node" -}}
+  {{- fail (printf "podLabels has %s, by which the chart selects its pods: remove it" $label) -}}
+{{- end -}}
+
 {{- $installed := (include "vltava.lookup" (list . "v1" "ConfigMap" $name) | fromJson).data -}}
 {{- if and $installed (ne $installed.voters (include "vltava.voters" .)) -}}
   {{- fail (printf "mode, controllers.count and clusterDomain cannot change after the installation; the voters are %s" $installed.voters) -}}

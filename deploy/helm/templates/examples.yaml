@@ -16,7 +16,7 @@ spec:
     matchLabels: {{ toJson $selector }}
   template:
     metadata:
-      labels: {{ toJson $selector }}
+      labels: {{ merge dict $selector ($.Values.podLabels | default dict) | toJson }}
     spec:
       {{- include "vltava.pod" $ | nindent 6 }}
       terminationGracePeriodSeconds: 2

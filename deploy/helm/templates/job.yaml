@@ -16,6 +16,9 @@ spec:
       labels:
         {{- include "vltava.selector" . | nindent 8 }}
         app.kubernetes.io/component: provision
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       {{- include "vltava.pod" . | nindent 6 }}
       restartPolicy: Never

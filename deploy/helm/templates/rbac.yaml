@@ -1,14 +1,32 @@
-{{- /* A pod that the rollout has not reached still needs the account when it restarts. */}}
-{{- $isUsed := .Values.rack.enabled }}
-{{- range include "vltava.installedPods" . | fromJson }}
-  {{- if eq (toString .serviceAccount) (include "vltava.name" $) }}{{ $isUsed = true }}{{ end }}
+{{- $values := .Values.serviceAccount | default dict }}
+{{- $account := include "vltava.account" . | default (include "vltava.name" .) }}
+{{- $created := list }}
+{{- if or $values.create (and (not $values.name) (or $values.annotations .Values.rack.enabled)) }}
+  {{- $created = list $account }}
+{{- else if $values.annotations }}
+  {{- fail "serviceAccount.annotations cannot change an existing account: set serviceAccount.create=true" }}
 {{- end }}
-{{- if $isUsed }}
-{{- $name := printf "%s-%s-rack" .Release.Namespace (include "vltava.name" .) }}
+{{- $readers := ternary (list $account) list .Values.rack.enabled }}
+{{- /* A pod that the rollout has not reached still needs its account and its role when it restarts. */}}
+{{- range include "vltava.installedPods" . | fromJson }}
+  {{- if .readsRack }}{{ $readers = append $readers .serviceAccount }}{{ end }}
+  {{- range without (compact (list .serviceAccount)) "default" }}
+    {{- $owner := include "vltava.lookup" (list $ "v1" "ServiceAccount" .) | fromJson | dig "metadata" "labels" dict }}
+    {{- if and (eq (get $owner "app.kubernetes.io/name") "vltava") (eq (get $owner "app.kubernetes.io/instance") $.Release.Name) }}
+      {{- $created = append $created . }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- range uniq $created }}
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "vltava.metadata" (list . "") | nindent 2 }}
+  {{- set (include "vltava.metadata" (list $ "") | fromYaml) "name" . | toYaml | nindent 2 }}
+  annotations: {{ $values.annotations | default dict | toJson }}
+{{- end }}
+{{- if $readers }}
+{{- $name := printf "%s-%s-rack" .Release.Namespace (include "vltava.name" .) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -27,5 +45,7 @@ metadata:
     {{- include "vltava.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ include "vltava.name" . }}, namespace: {{ .Release.Namespace | quote }}}
+  {{- range uniq $readers }}
+  - {kind: ServiceAccount, name: {{ quote . }}, namespace: {{ $.Release.Namespace | quote }}}
+  {{- end }}
 {{- end }}

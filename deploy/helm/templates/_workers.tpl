@@ -1,0 +1,142 @@
+{{/*
+The enabled ones of Connect and the registry, as JSON by name. Each has its values, its port, its configuration keys and
+the arguments of `vltava acls add` for its own state. The defaults here apply after `--reuse-values` from an older chart.
+*/}}
+{{- define "vltava.workers" -}}
+{{- $found := dict -}}
+{{- range $name, $port := dict "connect" 8083 "registry" 8081 -}}
+{{- if (get $.Values $name | default dict).enabled -}}
+  {{- $own := dict "port" $port "replicas" 2 "resources" dict -}}
+  {{- range $key, $value := get $.Values $name }}{{ $_ := set $own $key $value }}{{ end -}}
+  {{- $replicas := min 3 $.Values.brokers.count -}}
+  {{- $keys := dict "kafkastore.topic" "_schemas" "kafkastore.topic.replication.factor" $replicas -}}
+  {{- if eq $name "connect" -}}
+    {{- $keys = dict "group.id" "connect-cluster" "vltava.allowed.directories" "/mnt" -}}
+    {{- range $store, $topic := dict "config" "configs" "offset" "offsets" "status" "status" -}}
+      {{- $_ := set $keys (print $store ".storage.topic") (print "connect-" $topic) -}}
+      {{- $_ := set $keys (print $store ".storage.replication.factor") $replicas -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $_ := set $keys "listeners" (printf "%s://0.0.0.0:%d" (ternary "https" "http" $.Values.tls.enabled) $port) -}}
+  {{- if $.Values.tls.enabled -}}
+    {{- if not (or $own.tlsSecretName $.Values.tls.certManager.issuerName) -}}
+      {{- fail (printf "tls.secretName needs %s.tlsSecretName, a Secret with the certificate of its REST API" $name) -}}
+    {{- end -}}
+    {{- /* The pods reach each other by their addresses, which no certificate names. */ -}}
+    {{- range $key, $value := dict "keystore.type" "PEM" "keystore.location" "/run/vltava/https.pem" "truststore.type" "PEM" "truststore.location" "/etc/vltava-https/ca.crt" "endpoint.identification.algorithm" "" -}}
+      {{- $_ := set $keys (print "listeners.https.ssl." $key) $value -}}
+    {{- end -}}
+  {{- else if $own.tlsSecretName -}}
+    {{- fail (printf "%s.tlsSecretName needs tls.enabled=true" $name) -}}
+  {{- end -}}
+  {{- if eq $.Values.auth.enabled (empty $own.passwordSecretName) -}}
+    {{- fail (printf "set both or neither of auth.enabled and %s.passwordSecretName, a Secret with the key `password`" $name) -}}
+  {{- end -}}
+  {{- range $.Values.auth.users -}}
+    {{- if eq .name $name }}{{ fail (printf "the chart creates the user %s: remove it from auth.users" $name) }}{{ end -}}
+  {{- end -}}
+  {{- range $key, $value := $own.config -}}
+    {{- if regexMatch `^(listeners|host\.name|rest\.advertised\..*|(kafkastore\.)?(bootstrap\.servers|security\.protocol))$` $key -}}
+      {{- fail (printf "%s.config.%s is set by the chart: remove it" $name $key) -}}
+    {{- end -}}
+    {{- $_ := set $keys $key (include "vltava.text" $value) -}}
+  {{- end -}}
+
+  {{- $acls := list "--operation=describe,describe-configs --cluster" -}}
+  {{- range $key, $topic := pick $keys "kafkastore.topic" "config.storage.topic" "offset.storage.topic" "status.storage.topic" -}}
+    {{- $acls = append $acls (print "--operation=create,read,write,describe-configs --topic=" (include "vltava.word" $topic)) -}}
+  {{- end -}}
+  {{- if eq $name "connect" -}}
+    {{- $group := include "vltava.word" (get $keys "group.id") -}}
+    {{- $acls = concat $acls (list (print "--operation=read --group=" $group) "--operation=read,delete --prefixed --group=connect-") -}}
+    {{- $acls = concat $acls (list (print "--operation=write --transactional-id=connect-cluster-" $group) (print "--operation=write --prefixed --transactional-id=" $group "-")) -}}
+  {{- else -}}
+    {{- $id := get $keys "kafkastore.transactional.id" | default (print "schema-registry-" (get $keys "kafkastore.topic")) -}}
+    {{- $acls = append $acls (print "--operation=write --transactional-id=" (include "vltava.word" $id)) -}}
+  {{- end -}}
+  {{- $_ := set $found $name (set (set $own "keys" $keys) "acls" $acls) -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $found -}}
+{{- end }}
+
+{{/* The pod template of a worker. The argument is a list of the root context, and a name and a value of "vltava.workers". */}}
+{{- define "vltava.workerTemplate" -}}
+{{- $root := first . }}
+{{- $name := index . 1 }}
+{{- $own := last . }}
+{{- $v := $root.Values }}
+{{- $selector := set (include "vltava.selector" $root | fromYaml) "app.kubernetes.io/component" $name }}
+{{- $hasSasl := hasPrefix "SASL" (first (include "vltava.listenerSets" $root | fromJson).all).protocol }}
+metadata:
+  labels: {{ toJson $selector }}
+  annotations: {{ toJson $v.podAnnotations }}
+spec:
+  {{- include "vltava.pod" $root | nindent 2 }}
+  {{- with $own.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
+  topologySpreadConstraints:
+    - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ toJson $selector }}}}
+  {{- if $hasSasl }}
+  {{- /* The job cannot create this user, because `helm --wait` runs it only when all pods are ready. */}}
+  initContainers:
+    - name: user
+      {{- include "vltava.container" $root | nindent 6 }}
+      command: [bash, -c]
+      args:
+        - |
+          source /etc/vltava/client.sh
+          retry set_user {{ $name }} "$OWN_PASSWORD"
+          {{- range $own.acls }}
+          retry client acls add --principal=User:{{ $name }} {{ . }}
+          {{- end }}
+          rm /run/vltava/client.properties
+      env:
+        {{- include "vltava.connection" (list $root 9094) | nindent 8 }}
+        - {name: SASL_MECHANISM, value: PLAIN}
+        - {name: SASL_USER, value: admin}
+        {{- include "vltava.password" (list "SASL_PASSWORD" $v.auth.adminSecretName) | nindent 8 }}
+        {{- include "vltava.password" (list "OWN_PASSWORD" $own.passwordSecretName) | nindent 8 }}
+      resources: {{ toJson $own.resources }}
+      volumeMounts:
+        {{- include "vltava.mounts" $root | nindent 8 }}
+  {{- end }}
+  containers:
+    - name: {{ $name }}
+      {{- include "vltava.container" $root | nindent 6 }}
+      command: [bash, /etc/vltava/service.sh, {{ $name }}]
+      env:
+        - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+        {{- /* Kubernetes would expand $(NAME). */}}
+        - {name: PROPERTIES, value: {{ include "vltava.properties" $own.keys | replace "$" "$$" | toJson }}}
+        {{- include "vltava.connection" (list $root 9092) | nindent 8 }}
+        {{- if $hasSasl }}
+        - {name: SASL_MECHANISM, value: SCRAM-SHA-512}
+        - {name: SASL_USER, value: {{ $name }}}
+        {{- include "vltava.password" (list "SASL_PASSWORD" $own.passwordSecretName) | nindent 8 }}
+        {{- end }}
+      ports:
+        - {name: rest, containerPort: {{ $own.port }}}
+      livenessProbe: {tcpSocket: {port: rest}, timeoutSeconds: 10, failureThreshold: 6}
+      readinessProbe:
+        {{- if eq $name "connect" }}
+        httpGet: {path: /health, port: rest, scheme: {{ ternary "HTTPS" "HTTP" $v.tls.enabled }}}
+        {{- else }}
+        tcpSocket: {port: rest}
+        {{- end }}
+        periodSeconds: 2
+        timeoutSeconds: 5
+      resources: {{ toJson $own.resources }}
+      volumeMounts:
+        {{- include "vltava.mounts" $root | nindent 8 }}
+        {{- if $v.tls.enabled }}
+        - {name: https, mountPath: /etc/vltava-https, readOnly: true}
+        {{- end }}
+  volumes:
+    {{- include "vltava.clientVolumes" $root | nindent 4 }}
+    {{- if $v.tls.enabled }}
+    - name: https
+      secret: {secretName: {{ $own.tlsSecretName | default (printf "%s-%s-tls" (include "vltava.name" $root) $name) | quote }}}
+    {{- end }}
+{{- end }}
