@@ -28,7 +28,7 @@ TRANSACTIONS_BETWEEN_KILLS = 25
 def start(node):
     logging = f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}"
     program = [str(HERE / "Copier.java"), node.settings["bootstrap.servers"]]
-    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args"]
     return subprocess.Popen([*java, logging, "-cp", f"{LIBS}/*", *program], stdout=subprocess.PIPE, text=True)
 
 

@@ -2,7 +2,7 @@
 """Runs Apache Kafka and Vltava as nodes of one cluster.
 
     interop/run mixed
-    interop/run --long mixed                   also the cluster kafka-controller
+    interop/run --long mixed                   also the cluster kafka-controller, and all steps of vltava-quorum
     MIXED=vltava-quorum interop/run mixed      one cluster only
     interop/run --against kafka mixed          Apache Kafka as every node, which checks the suite itself
 
@@ -22,7 +22,7 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 
 import protocol
-from nodes import LOGS, CheckError, Kind, Node, Tools, chosen, eventually, expect
+from nodes import LOGS, CheckError, Kind, Node, Tools, chosen, eventually, expect, is_full
 from steps import Steps
 
 # mixed-quorum and the migration also run both kinds of broker under an Apache Kafka controller.
@@ -51,7 +51,12 @@ def vltava_quorum(steps: Steps) -> None:
         controller.format(steps.tools, quorum, [])
         controller.start()
     join_late(steps, quorum, steps.kafka)
-    all_steps(steps)
+    if is_full("MIXED"):
+        all_steps(steps)
+    else:
+        # mixed-quorum runs the other steps. The offsets topic can only be created while both brokers run.
+        steps.key_on(steps.kafka, protocol.GROUP)
+        steps.controlled_shutdowns()
 
 
 def join_late(steps: Steps, quorum: str, late: Node) -> None:

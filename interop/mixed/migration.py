@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Moves a live Apache Kafka cluster to Vltava node by node, and back, with the steps of docs/migration.md.
 
-    interop/run migration                               the cluster combined-dynamic
+    interop/run migration                               the cluster combined-dynamic; one node moves back
     interop/run --long migration                        all clusters
     MIGRATION=separate-static interop/run migration     one cluster
 
@@ -23,7 +23,7 @@ import blockers
 import protocol
 from load import Load, test_binary
 from members import SCRAM, Member, Shape, make_stores, vltava
-from nodes import LOGS, TIMEOUT_SECONDS, CheckError, Kind, Tools, chosen, eventually, expect
+from nodes import LOGS, TIMEOUT_SECONDS, CheckError, Kind, Tools, chosen, eventually, expect, is_full
 from share_load import ShareLoad
 
 WAIT = ["--wait", TIMEOUT_SECONDS]
@@ -100,8 +100,10 @@ class Migration:
                     self.replace(member, kind)
                     load.expect_progress()
                     queue.expect_progress()
+                if kind is Kind.KAFKA and not is_full("MIGRATION"):
+                    break
             expect("the feature levels", self.levels(), levels)
-            if self.members[0].kind is Kind.VLTAVA:
+            if all(it.kind is Kind.VLTAVA for it in self.members):
                 # Apache Kafka must tolerate this key in the metadata log.
                 queue.configure("vltava.share.retry.backoff.ms=10")
         with self.step("the share group lost no record, and repeated no finished one"):

@@ -24,9 +24,7 @@ CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 TIMEOUT_SECONDS = 90
 LOG_LINES = 12
 METADATA_PARTITION = "__cluster_metadata-0"
-# The nodes live for seconds, so these flags favour a cheap start over speed.
-JVM = ["java", "-Xms128m", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
-       "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-cp", f"{LIBS}/*",
+JVM = ["java", "-Xms128m", "-Xmx384m", f"@{HERE.parent}/kafka/quick.args", "-cp", f"{LIBS}/*",
        f"-Dlog4j2.configurationFile={HERE / 'log4j2.xml'}"]
 SETTINGS = """\
 controller.listener.names=CONTROLLER
@@ -68,6 +66,11 @@ def chosen(variable: str, names: list[str], long_only: list[str]) -> list[str]:
     if unknown := [name for name in selected if name not in names]:
         sys.exit(f"{variable} names the unknown cluster {unknown[0]}; choose from {', '.join(names)}")
     return selected
+
+
+def is_full(variable: str) -> bool:
+    """Whether clusters run all their steps: with --long, or if this environment variable names them."""
+    return os.environ.get("LONG") == "true" or variable in os.environ
 
 
 def expect(what: str, found: object, wanted: object) -> None:

@@ -20,7 +20,7 @@ PAGES = [HERE.parents[1] / "README.md", HERE.parents[1] / "docs/clients.md"]
 USUAL = "localhost:9092"
 WAIT = 60
 
-JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}", "-cp", f"{LIBS}/*"]
+JAVA = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}", "-cp", f"{LIBS}/*"]
 
 
 def free_ports(count):

@@ -109,7 +109,7 @@ class Script:
         config.write_text("".join(f"{key}={value}\n" for key, value in {**settings, **limits}.items()))
         server = f"127.0.0.1:{self.ports[listener]}"
         allowed = settings.get("sasl.oauthbearer.token.endpoint.url", "")
-        java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
+        java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
                 f"-D{ALLOWED}={allowed}", "-cp"]
         command = [*java, f"{LIBS}/*", main, "--bootstrap-server", server, "--command-config", str(config), *words]
         done = subprocess.run(command, capture_output=True, text=True, timeout=90)

@@ -63,7 +63,7 @@ def secured_node(script):
 
 
 def write_with_java(value, server):
-    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}", "-cp", f"{LIBS}/*"]
+    java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}", "-cp", f"{LIBS}/*"]
     words = ["--bootstrap-server", server, "--topic", "orders", "--command-config", "alice.properties"]
     subprocess.run([*java, "org.apache.kafka.tools.ConsoleProducer", *words], input=f"{value}\n", text=True, timeout=WAIT, check=False)
 

@@ -127,7 +127,7 @@ def replace_certificate(admin, folder, port):
 
 def programs(folder, url):
     """For each client its program, where it runs, and how it wants its logins."""
-    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
+    java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
             f"-D{ALLOWED}={url}", "-cp", f"{LIBS}/*"]
     return {
         "kafka-clients": ([*java, "Login.java"], HERE, as_words),

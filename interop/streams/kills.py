@@ -17,7 +17,7 @@ from words import EXACTLY_ONCE, SHORT_TIMEOUTS, WORDS_PER_LINE, WordCount, final
 
 IS_LONG = os.environ.get("LONG") == "true"
 RANDOM_FAILURES = 20
-TICK_SECONDS, LINES_PER_TICK, MAX_LAG_LINES = 0.05, 8, 300
+TICK_SECONDS, LINES_PER_TICK, MAX_LAG_LINES = (0.05, 8, 300) if IS_LONG else (0.15, 4, 100)
 # A dead or paused broker loses its partitions after three seconds.
 FAST_FAILOVER = {"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300,
                  "replica.lag.time.max.ms": 3000}

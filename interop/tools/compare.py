@@ -61,7 +61,7 @@ class Java:
 
     def __init__(self, libs, folder):
         classpath = f"{libs}/*"
-        command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE / 'log4j2.xml'}", "-cp",
+        command = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE / 'log4j2.xml'}", "-cp",
                    classpath, str(HERE / "Tools.java")]
         self.process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
