@@ -35,8 +35,9 @@ async fn exercise_tamed<R: Request + Sample>(
     tame: impl Fn(&mut R),
 ) {
     let Some((_, range)) = served.iter().find(|(key, _)| *key == R::CODE) else { return };
+    let samples = if types::test_size::is_short() { SAMPLES / 2 } else { SAMPLES };
     for version in range.clone().filter(|version| R::VERSIONS.contains(version)) {
-        for seed in 0..SAMPLES {
+        for seed in 0..samples {
             let mut request: R = if seed == 0 { R::default() } else { Sampler::new(seed).value(version) };
             tame(&mut request);
             let mut client = Client::connect(address).await;

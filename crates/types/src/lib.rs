@@ -2,6 +2,8 @@
 
 pub mod canary;
 mod error_code;
+#[doc(hidden)]
+pub mod test_size;
 mod text;
 mod topic;
 mod uuid;

@@ -234,7 +234,7 @@ fn metadata_and_votes_survive_power_cuts_under_many_seeds() {
 
 #[test]
 fn metadata_and_votes_survive_the_failure_of_any_operation() {
-    power_cuts::fail_everywhere::<World>(0..2);
+    power_cuts::fail_everywhere::<World>(types::test_size::seeds(0..2));
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn follower_that_truncates_into_its_compacted_range_starts_again() {
 
 #[test]
 fn replicas_agree_on_every_key_after_seeded_absences() {
-    for seed in 0..3 {
+    for seed in types::test_size::seeds(0..3) {
         let (mut world, random) =
             (cluster(&Shape { seed, ..busy_shape() }, &[A, B, C], COMPACTED), Random::seeded(seed));
         let (keys, mut present) = (["key-a", "key-b", "key-c"], [false; 3]);
@@ -327,7 +327,7 @@ fn replicas_that_are_all_corrupt_repair_each_other() {
     for replicas in [&[A, B][..], &[A, B, C]] {
         let (mut world, bits) = filled(&busy_shape(), replicas);
         let (intact, epoch) = (bytes(&world, A), world.registration().leader_epoch);
-        for seed in 0..12 {
+        for seed in types::test_size::seeds(0..12) {
             let random = Random::seeded(seed);
             let below = |limit: usize| random.next_u64() as usize % limit;
             for (index, broker) in replicas.iter().enumerate() {

@@ -127,12 +127,12 @@ fn run_all(shapes: impl Iterator<Item = Shape>, least: usize, sometimes: &[&'sta
 
 #[test]
 fn clients_see_what_they_were_promised() {
-    run_all((0..64).map(Shape::single), 16, SOMETIMES);
+    run_all((0..64).map(Shape::single), if types::test_size::is_short() { 4 } else { 16 }, SOMETIMES);
 }
 
 #[test]
 fn cluster_keeps_its_invariants_under_faults() {
-    run_all((0..32).map(Shape::cluster), 4, SOMETIMES_IN_A_CLUSTER);
+    run_all((0..32).map(Shape::cluster), if types::test_size::is_short() { 2 } else { 4 }, SOMETIMES_IN_A_CLUSTER);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use runtime::Random;
 use testkit::{Block, Network, SmallDisk};
+use types::test_size::is_short;
 use vltava_client::ElectionType;
 
 use crate::histories::clients::Clients;
@@ -64,6 +65,8 @@ const DISKS_AND_LINKS: [Fault; 10] = [
     Fault::Disk(DiskFault::Restore { was_stopped: true }),
 ];
 const SHORT: usize = 9;
+/// The pause of the writers in the short form. Without one, they use all the CPU time that is available.
+const WRITER_PAUSE: Duration = Duration::from_millis(200);
 const TARGETS: [Target; 5] = [
     Target::Leader,
     Target::Follower,
@@ -181,7 +184,10 @@ async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fau
     let fills_disks = rounds.concat().iter().any(|fault| matches!(fault, Fault::Disk(DiskFault::Full)));
     let disks = (0..NODES).filter(|_| fills_disks).map_while(|_| SmallDisk::mount(256 * rounds.len() as u32)).collect();
     let mut nodes = Nodes::start(network, durability, disks, logs).await;
-    let clients = Clients::new(nodes.servers());
+    let mut clients = Clients::new(nodes.servers());
+    if is_short() {
+        clients.pause = WRITER_PAUSE;
+    }
     clients.create_topics(NODES as i16).await;
 
     let load = Load::start(&clients, seed, python);
@@ -198,6 +204,11 @@ async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fau
     crate::histories::assert_no_anomaly(&clients, &seen, seed);
 }
 
+/// All [`FAULTS`]. In the short form, two tests divide them, as `half` 0 and 1.
+fn faults_of(half: usize) -> Vec<Fault> {
+    if is_short() { FAULTS.into_iter().skip(half).step_by(2).collect() } else { FAULTS.to_vec() }
+}
+
 fn on_three_hosts(test: &str, body: impl AsyncFnOnce(&Network)) {
     Network::run(&format!("histories::cluster::{test}"), NODES as u8, |network| {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -208,7 +219,7 @@ fn on_three_hosts(test: &str, body: impl AsyncFnOnce(&Network)) {
 #[test]
 fn clients_see_no_anomaly_on_three_nodes() {
     on_three_hosts("clients_see_no_anomaly_on_three_nodes", async |network| {
-        survive(network, "replicated-or-synced", 101, &[&FAULTS], None).await;
+        survive(network, "replicated-or-synced", 101, &[faults_of(0).as_slice()], None).await;
     });
 }
 
@@ -226,7 +237,7 @@ fn librdkafka_sees_no_anomaly_on_three_nodes() {
         return;
     };
     on_three_hosts("librdkafka_sees_no_anomaly_on_three_nodes", async |network| {
-        survive(network, "replicated-or-synced", 102, &[&FAULTS], Some(&python)).await;
+        survive(network, "replicated-or-synced", 102, &[faults_of(1).as_slice()], Some(&python)).await;
     });
 }
 

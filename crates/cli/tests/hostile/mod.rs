@@ -47,6 +47,17 @@ const TABLE: &[&[Row]] = &[
 /// These need certificates, tokens, files and listeners that the test has made, or depend on the state of a new node.
 const OWN: &[&[Row]] =
     &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS, share_groups::ROWS];
+/// The short form omits these large rows. Other rows have compression bombs and long arrays too, and the test `memory`
+/// creates partitions and transactional ids up to their limits.
+const LARGE: &[&str] = &[
+    "a hundred million records in 64 KiB",
+    "a million topics without a name",
+    "two million times the same partition",
+    "a question about a hundred thousand transactions",
+    "a share fetch of 200,000 unknown partitions",
+    "ten thousand transactional ids",
+    "ten thousand topics with ten thousand partitions each",
+];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
@@ -58,9 +69,16 @@ async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
         |row: &&Row| !stage.is_kafka() || (row.seen != OTHERS_ARE_SERVED && row.by_kafka != Some(OUT_OF_MEMORY));
     let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };
     for row in TABLE.iter().chain(own).copied().flatten().filter(is_played) {
+        if types::test_size::is_short() && LARGE.contains(&row.name) {
+            continue;
+        }
         let expected = if stage.is_kafka() { row.by_kafka.unwrap_or(row.seen) } else { row.seen };
         let before = stage.written();
+        let began = tokio::time::Instant::now();
         let seen = (row.play)(&stage).await;
+        if began.elapsed().as_secs() > 0 {
+            println!("{:.1?} for {}", began.elapsed(), row.name);
+        }
         if stage.is_kafka() {
             println!("{} {}: {seen}", if seen == expected { "same" } else { "DIFFERENT" }, row.name);
         }

@@ -97,9 +97,13 @@ async fn fill_and_flood(with_slow_steps: bool) {
     {
         return testkit::skipped("this system does not tell the memory of a process, or allows too few connections");
     }
+    // The short form keeps other floods of large responses, fetches, unread responses and batches.
+    let with_variants = with_slow_steps || !types::test_size::is_short();
     let address = node.process.address();
     let mut client = Client::connect(address).await;
-    node.after("topics that are only tried out", floods::trial_topics(address)).await;
+    if with_variants {
+        node.after("topics that are only tried out", floods::trial_topics(address)).await;
+    }
     node.after("a topic's id under many names", echoes::topic_id(&mut client)).await;
     node.after("a long name of many partitions", echoes::topic_name(&mut client)).await;
     node.after("a long name among many features", echoes::feature_name(&mut client)).await;
@@ -117,18 +121,24 @@ async fn fill_and_flood(with_slow_steps: bool) {
     node.after("short frames that never end", floods::short_frames(address)).await;
     node.after("long frames that never end", floods::long_frames(address)).await;
     node.after("fetches that wait", floods::waiting_fetches(address)).await;
-    node.after("fetches that repeat themselves", floods::repeating_fetches(address)).await;
+    if with_variants {
+        node.after("fetches that repeat themselves", floods::repeating_fetches(address)).await;
+    }
     if with_slow_steps {
         node.after("settings that nobody reads", floods::unread_settings(address)).await;
     }
     node.after("offsets that nobody reads", floods::unread_offsets(address)).await;
-    node.after("producers that nobody reads", floods::unread_producers(address)).await;
+    if with_variants {
+        node.after("producers that nobody reads", floods::unread_producers(address)).await;
+    }
     if with_slow_steps {
         node.after("batches of headers", floods::headers(address)).await;
     }
     node.after("batches that grow", floods::growing_batches(address)).await;
     node.after("batches of zeros", floods::zeros(address)).await;
-    node.after("batches of wrong records", floods::wrong_records(address)).await;
+    if with_variants {
+        node.after("batches of wrong records", floods::wrong_records(address)).await;
+    }
     if with_slow_steps {
         node.after("questions to the controller", floods::questions(address)).await;
     }

@@ -56,7 +56,7 @@ impl World {
 
 /// Runs a case for each seed on a working cluster, with its three voters in an order that the seed chooses.
 fn for_each_cluster(case: impl Fn(&mut World, [NodeId; 3])) {
-    for seed in 0..SEEDS {
+    for seed in types::test_size::seeds(0..SEEDS) {
         println!("seed {seed}");
         let mut world = World::new(seed, Plan { true_hints: seed % 2 == 0, ..calm(3) });
         world.commit_on(&[1, 2, 3, BROKER]);
@@ -66,7 +66,7 @@ fn for_each_cluster(case: impl Fn(&mut World, [NodeId; 3])) {
 
 #[test]
 fn committed_records_survive_random_stops_and_disk_replacements() {
-    for seed in 0..2 * SEEDS {
+    for seed in types::test_size::seeds(0..2 * SEEDS) {
         println!("seed {seed}");
         let mut world = World::new(seed, Plan { others: 0, delay_ms: 30, ..calm(if seed % 4 == 0 { 5 } else { 3 }) });
         let all = world.ids();
@@ -202,7 +202,7 @@ fn no_node_takes_the_log_or_the_epoch_of_a_voter_that_was_formatted_as_standalon
 
 #[test]
 fn new_cluster_forms_with_a_majority_although_its_first_batch_did_not_commit() {
-    for seed in 0..SEEDS {
+    for seed in types::test_size::seeds(0..SEEDS) {
         let mut world = World::new(seed, calm(3));
         let has_third = seed % 2 == 0;
         if !has_third {

@@ -56,7 +56,7 @@ fn run(seed: u64, plan: Plan) -> World {
 }
 
 fn run_seeds(seeds: std::ops::Range<u64>, voters: i32, dynamic: bool) {
-    for seed in seeds {
+    for seed in types::test_size::seeds(seeds) {
         run(seed, plan(seed, voters, dynamic));
     }
 }
@@ -114,7 +114,7 @@ fn calm(voters: i32) -> Plan {
 /// R14: a follower that was cut off asks, is told no, and follows again; the leader and its epoch stay.
 #[test]
 fn voter_that_was_cut_off_does_not_depose_the_leader() {
-    for seed in 0..20 {
+    for seed in types::test_size::seeds(0..20) {
         let mut world = World::new(seed, calm(3));
         world.run_until(5_000);
         let leaders = world.leaders();
@@ -138,7 +138,7 @@ fn voter_that_was_cut_off_does_not_depose_the_leader() {
 /// The sequence that once lost records: a leader dies before its log is durable and is the first to come back.
 #[test]
 fn dead_leader_that_comes_back_first_leads_no_old_epoch() {
-    for seed in 0..20 {
+    for seed in types::test_size::seeds(0..20) {
         let plan = Plan { crashes: true, ..calm(3) };
         let world = run(seed, plan);
         assert!(world.checker.has_committed(1) || world.checker.commits > 0);

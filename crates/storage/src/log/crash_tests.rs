@@ -187,22 +187,22 @@ fn fail_everywhere(scripts: impl Iterator<Item = (u64, Vec<Step>)>) {
 
 #[test]
 fn nothing_acknowledged_is_lost_when_any_operation_fails() {
-    fail_everywhere((100..103).map(|seed| (seed, script(seed, 20))));
+    fail_everywhere(types::test_size::seeds(100..103).map(|seed| (seed, script(seed, 20))));
 }
 
 #[test]
 fn log_that_moves_is_whole_wherever_the_power_is_cut() {
-    cut_power_everywhere((300..302).map(|seed| (seed, with_moves(seed, 8))), false);
+    cut_power_everywhere(types::test_size::seeds(300..302).map(|seed| (seed, with_moves(seed, 8))), false);
 }
 
 #[test]
 fn retention_takes_nothing_that_is_not_committed_wherever_the_power_is_cut() {
-    cut_power_everywhere((500..502).map(|seed| (seed, with_retention(seed, 10))), false);
+    cut_power_everywhere(types::test_size::seeds(500..502).map(|seed| (seed, with_retention(seed, 10))), false);
 }
 
 #[test]
 fn failing_disk_costs_a_log_that_moves_nothing() {
-    fail_everywhere((400..402).map(|seed| (seed, with_moves(seed, 8))));
+    fail_everywhere(types::test_size::seeds(400..402).map(|seed| (seed, with_moves(seed, 8))));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::{
 #[test]
 fn every_truncation_is_an_error() {
     for (probe, version) in everything() {
-        for seed in SEEDS {
+        for seed in types::test_size::seeds(SEEDS) {
             let bytes = (probe.sample)(&mut Sampler::new(seed), version).expect("encodes");
             for length in 0..bytes.len() {
                 let decoded = (probe.decode)(bytes.slice(..length), version);

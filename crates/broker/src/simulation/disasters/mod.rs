@@ -285,7 +285,7 @@ fn run_all(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn acknowledged_records_on_any_disk_are_served() {
-    run_all(0..6);
+    run_all(types::test_size::seeds(0..6));
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn run_outages(seed: u64) {
 
 #[test]
 fn no_mix_of_outages_loses_a_record_that_one_disk_holds() {
-    (0..12).for_each(run_outages);
+    types::test_size::seeds(0..12).for_each(run_outages);
 }
 
 #[test]

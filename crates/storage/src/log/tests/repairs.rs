@@ -136,7 +136,7 @@ fn cut_power_everywhere(
     work: impl Fn(&Bench, u64) -> Result<(), StorageError>,
     check: impl Fn(&Bench, u64, bool),
 ) {
-    for seed in 0..6 {
+    for seed in types::test_size::seeds(0..6) {
         for operation in 0.. {
             println!("seed {seed}, operation {operation}");
             let simulated = SimulatedDisk::new(seed << 16 | operation);

@@ -114,7 +114,7 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
 #[test]
 fn power_cut_at_any_operation_of_a_run_takes_the_end_of_the_log_and_no_key_before_it() {
     let written: Vec<(u8, usize)> = (0..24).map(|round| (round % 5, 300 + usize::from(round))).collect();
-    for seed in 0..4 {
+    for seed in types::test_size::seeds(0..4) {
         for cut in 0.. {
             let simulated = SimulatedDisk::new(seed);
             let mut bench = Bench::on(simulated.disk(), options());
