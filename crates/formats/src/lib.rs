@@ -10,6 +10,7 @@ mod encoder;
 mod error;
 pub mod json;
 pub mod protobuf;
+mod sample;
 pub mod schema;
 pub mod text;
 mod tree;

@@ -11,6 +11,17 @@ impl GroupCoordinator {
         self.groups.keys().chain(self.consumers.keys()).chain(self.streams.keys()).chain(self.shares.keys())
     }
 
+    /// Whether a group has offsets in a topic, or a member that subscribes to it.
+    pub fn reads_topic(&self, soft: &Soft, group_id: &Str, topic: &Str) -> bool {
+        let living = || soft.groups.get(group_id.as_str()).filter(|it| it.protocol_type.as_deref() == Some(CONSUMER));
+        let shared = || self.shares.get(group_id).and_then(|it| it.initialized().get(&soft.topics.topic(topic)?.id));
+        self.offsets.group(group_id).is_some_and(|topics| topics.get(topic.as_str()).is_some())
+            || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.streams.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+            || living().is_some_and(|group| !group.read_among(std::iter::once(topic)).is_empty())
+            || shared().is_some()
+    }
+
     /// A group as ListGroups shows it, and the number of its members.
     pub fn overview(&self, soft: &Soft, group_id: &Str) -> Option<(ListedGroup, usize)> {
         let (group_type, protocol_type, state, members) = if let Some(group) = self.consumers.get(group_id) {

@@ -165,6 +165,21 @@ impl Snapshot {
         Ok(snapshot)
     }
 
+    /// Reads only what a plan needs: brokers, disks and replicas. With `topic`, it reads that topic and its settings.
+    pub async fn read_layout(admin: &Admin, topic: Option<&str>, style: Style) -> Result<Snapshot, ReadError> {
+        let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
+        snapshot.read_directories(admin, style).await?;
+        if let Some(topic) = topic {
+            snapshot.add_topics(admin, vec![topic.to_owned()], true).await?;
+        } else {
+            let count = snapshot.count_partitions(admin).await;
+            let topics = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
+            snapshot.read_partitions(admin, topics, true).await?;
+            snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
+        }
+        Ok(snapshot)
+    }
+
     /// The number of all partitions, whatever the ACLs of their topics. It is 0 if no broker reports it.
     async fn count_partitions(&self, admin: &Admin) -> usize {
         let alive: Vec<NodeId> = self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect();
@@ -179,7 +194,7 @@ impl Snapshot {
     }
 
     /// The finding that a check has not seen all partitions.
-    pub(crate) fn incompleteness(&self, severity: Severity) -> Option<Finding> {
+    pub fn incompleteness(&self, severity: Severity) -> Option<Finding> {
         let hidden = self.hidden_partitions;
         let finding = Finding::new(severity, "hidden-partitions", "partitions were not checked")
             .cause(format!("the ACLs hide {hidden} of the cluster's partitions from this principal"))

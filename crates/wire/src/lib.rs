@@ -5,6 +5,7 @@
 //! pieces ([`Encoded`]). Wrong input is a [`DecodeError`], never a panic, and no count that the input announces makes us
 //! allocate more than the bytes that are there can fill.
 
+pub mod activity_tags;
 mod api_key;
 pub mod codec;
 mod encoded;

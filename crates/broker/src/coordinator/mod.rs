@@ -204,6 +204,15 @@ impl GroupCoordinators {
         self.all().iter().for_each(|host| host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit)));
     }
 
+    /// The same for the groups that read a topic.
+    pub(crate) fn for_each_reader(&self, topic: &Str, visit: &mut dyn FnMut(&Str)) {
+        for host in self.all() {
+            host.look(|ledger, soft| {
+                ledger.group_ids().filter(|id| ledger.reads_topic(soft, id, topic)).for_each(&mut *visit);
+            });
+        }
+    }
+
     /// Reads from a group's coordinator, if it is on this node and loaded. `partitions` is how many the topic has.
     pub(crate) fn look_at<T>(
         &self,

@@ -14,13 +14,11 @@ mod drain;
 mod findings;
 mod health;
 mod migration;
-mod mover;
 mod moving;
 mod progress;
 mod rebalance;
 mod safe_to_stop;
 mod snapshot;
-mod throttle;
 
 use std::process::ExitCode;
 

@@ -1,25 +1,23 @@
 //! What `rebalance` and `drain` share: their flags, the steps from snapshot to report, resuming and cancelling.
-//!
-//! A run stores no state. The controller knows the reassignments in progress, and the next run plans from their targets.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use planner::placement::{Placement, explain, planner_input, stuck};
 use planner::plan::{self, Goal, Move};
+use planner::run::{self, Load, Throttle};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash, list, size};
 use terminal::stop::Stop;
-use types::{ErrorCode, NodeId, TopicPartition};
+use types::{NodeId, TopicPartition};
 use vltava_client::Admin;
 
 use super::findings::{self, Finding, Outcome, has_error};
-use super::mover::{self, Mover};
-use super::progress::counted;
-use super::snapshot::{Parts, Snapshot, is_deleted, read_snapshot, require_brokers};
-use super::throttle::{Throttle, parse_rate};
+use super::progress::{Screen, counted};
+use super::snapshot::{Parts, Snapshot, failure, read_snapshot, require_brokers};
 
+const MIN_RATE: u64 = 1024;
 const RESUME: &str = "repeat the command to resume, or add --cancel to cancel the moves and remove the throttle";
 
 #[derive(Debug, Args)]
@@ -83,16 +81,9 @@ impl<'a> Run<'a> {
         if let Some(id) = flags.exclude.iter().find(|id| !snapshot.brokers.contains_key(id)) {
             return Err(Failure::usage(format!("--exclude: the cluster has no broker {id}")));
         }
-        let resumed = snapshot.partitions.iter().filter(|it| it.reassignment.is_some());
-        let resumed = resumed.map(|it| Move {
-            key: it.key.clone(),
-            from: it.origin(),
-            to: it.target(),
-            bytes: snapshot.size_of(it),
-        });
         let throttle = Throttle::new(snapshot, flags.throttle);
         let findings = throttle.conflict().into_iter().collect();
-        let mut run = Run { flags, goal, snapshot, throttle, resumed: resumed.collect(), moves: Vec::new(), findings };
+        let mut run = Run { flags, goal, snapshot, throttle, resumed: run::in_progress(snapshot), moves: Vec::new(), findings };
         if !flags.cancel {
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
@@ -126,21 +117,13 @@ impl<'a> Run<'a> {
     }
 
     async fn move_all(&mut self, admin: &Admin) -> Result<(), Failure> {
-        let mover = Mover::new(admin, &self.resumed, &self.moves);
-        mover.run(&mut self.throttle, usize::from(self.flags.max_moves)).await?;
-        self.throttle.remove(admin).await?;
-        let targets = self.targets();
-        let displaced = self.snapshot.select(|it| {
-            let is_preferred = it.leader == it.replicas.first().copied();
-            targets.contains_key(&it.key) || (self.goal == Goal::Rebalance && !is_preferred)
-        });
-        mover::verify(admin, targets).await?;
-        mover::elect(admin, &displaced).await
+        let (max_moves, elects_all) = (self.flags.max_moves.into(), self.goal == Goal::Rebalance);
+        run::execute(admin, &Screen, &mut self.throttle, &self.moves, max_moves, elects_all).await.map_err(failure)
     }
 
     /// The final replicas of every partition that moves.
     pub(super) fn targets(&self) -> BTreeMap<TopicPartition, Vec<NodeId>> {
-        self.resumed.iter().chain(&self.moves).map(|it| (it.key.clone(), it.to.clone())).collect()
+        run::targets(&self.resumed, &self.moves)
     }
 
     /// Cancels the reassignments that serve the goal. They become the `moves` of the report, back to where they began.
@@ -155,19 +138,9 @@ impl<'a> Run<'a> {
         if self.flags.dry_run {
             return Ok(Status::Planned);
         }
-        for (key, outcome) in
-            admin.alter_partition_reassignments(self.moves.iter().map(|it| (it.key.clone(), None))).await
-        {
-            match outcome {
-                Err(error) if error.code() == Some(ErrorCode::NoReassignmentInProgress) || is_deleted(&error) => {
-                    self.moves.retain(|it| it.key != key);
-                }
-                Err(error) => return Err(Failure::from(error).about(format!("cannot cancel the move of {key}"))),
-                Ok(()) => {}
-            }
-        }
+        run::cancel(admin, &mut self.moves).await.map_err(failure)?;
         if others.is_empty() {
-            self.throttle.remove(admin).await?;
+            self.throttle.remove(admin, &Screen).await.map_err(failure)?;
         } else if self.throttle.is_set() {
             terminal::end_progress();
             terminal::warn("the throttle stays, because other reassignments are in progress");
@@ -183,13 +156,13 @@ impl<'a> Run<'a> {
             report.table(&move_table(&self.moves), "");
             report.line("");
         }
-        let loads = self.loads();
+        let loads = run::loads(self.snapshot, &self.targets());
         if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel {
             report.table(&self.load_table(&loads), "no brokers");
         }
         report.lines(self.summary(status));
         let brokers = loads.iter().map(|(id, [before, after])| {
-            json!({ "id": id, "rack": self.rack(*id), "before": before.document(), "after": after.document() })
+            json!({ "id": id, "rack": self.rack(*id), "before": load_document(before), "after": load_document(after) })
         });
         report.set("brokers", brokers.collect::<Vec<_>>());
         report.set("moves", self.moves.iter().map(move_document).collect::<Vec<_>>());
@@ -223,25 +196,6 @@ impl<'a> Run<'a> {
         self.snapshot.brokers.get(&id)?.rack.as_ref()
     }
 
-    /// Each broker's load before and after the run.
-    fn loads(&self) -> BTreeMap<NodeId, [Load; 2]> {
-        let mut loads: BTreeMap<NodeId, [Load; 2]> =
-            self.snapshot.brokers.keys().map(|id| (*id, Default::default())).collect();
-        let targets = self.targets();
-        for partition in &self.snapshot.partitions {
-            let (before, bytes) = (partition.origin(), self.snapshot.size_of(partition));
-            for (time, replicas) in [&before, targets.get(&partition.key).unwrap_or(&before)].into_iter().enumerate() {
-                for (position, id) in replicas.iter().enumerate() {
-                    let load = &mut loads.entry(*id).or_default()[time];
-                    load.replicas += 1;
-                    load.leaders += u64::from(position == 0);
-                    load.bytes += bytes;
-                }
-            }
-        }
-        loads
-    }
-
     fn load_table(&self, loads: &BTreeMap<NodeId, [Load; 2]>) -> Table {
         let mut table = Table::new(&["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE"]);
         for (id, [before, after]) in loads {
@@ -267,18 +221,15 @@ impl Status {
     }
 }
 
-/// What a broker holds. `leaders` counts the partitions whose preferred leader it is.
-#[derive(Default)]
-struct Load {
-    replicas: u64,
-    leaders: u64,
-    bytes: u64,
+/// Parses bytes per second, such as `50M`.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    size::parse(text)
+        .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
+        .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
 }
 
-impl Load {
-    fn document(&self) -> Value {
-        json!({ "replicas": self.replicas, "leaders": self.leaders, "bytes": self.bytes })
-    }
+fn load_document(load: &Load) -> Value {
+    json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes })
 }
 
 fn move_table(moves: &[Move]) -> Table {
@@ -297,4 +248,17 @@ fn move_table(moves: &[Move]) -> Table {
 
 fn move_document(it: &Move) -> Value {
     json!({ "topic": *it.key.topic, "partition": it.key.partition, "from": it.from, "to": it.to, "bytes": it.bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_have_units_and_bounds() {
+        assert_eq!(["1024", "2k", "50M", "1GiB"].map(parse_rate), [Ok(1024), Ok(2048), Ok(50 << 20), Ok(1 << 30)]);
+        for wrong in ["", "0", "1023", "-5", "M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
+        }
+    }
 }

@@ -10,6 +10,7 @@
 //! A drain places the replicas of one broker, and then runs phase 4 on those partitions only.
 
 mod bytes;
+mod factor;
 mod layout;
 mod leaders;
 mod replicas;
@@ -18,6 +19,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use factor::change_factor;
 use layout::Layout;
 use types::{NodeId, TopicPartition};
 

@@ -43,7 +43,7 @@ fn replacement(layout: &Layout<'_>, partition: usize, from: usize) -> Result<usi
 }
 
 /// The candidate with enough space that has the fewest `neighbours` in its rack, then the fewest replicas and bytes.
-fn emptiest(
+pub(super) fn emptiest(
     layout: &Layout<'_>,
     partition: usize,
     candidates: &[usize],

@@ -4,6 +4,7 @@ use groups::{GroupCoordinator, Soft};
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, Str};
 use wire::DescribeActivityRequest;
+use wire::activity_tags;
 use wire::describe_activity_response::{CommittedOffset, Group};
 
 use super::page::Selection;
@@ -32,6 +33,11 @@ pub(super) fn list(
         Some(ids) => {
             let exists = |id: &Str| coordinators.look_at(id, partitions, |ledger, soft| ledger.overview(soft, id));
             ids.iter().filter(|id| exists(id).is_some()).for_each(|id| consider(id));
+        }
+        None if let Some(topic) = activity_tags::text(&request.unknown_tags, activity_tags::GROUPS_OF_TOPIC) => {
+            if node.cluster.image().topic(topic).is_some() && context.would_allow(Operation::Describe, Resource::topic(topic)) {
+                coordinators.for_each_reader(&topic.into(), &mut consider);
+            }
         }
         None => coordinators.for_each_group_id(&mut consider),
     }

@@ -12,6 +12,7 @@ mod topics;
 
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
+use wire::activity_tags::{self, GROUPS_OF_TOPIC, PRINCIPAL};
 use wire::describe_activity_response::{Client, LogDir, OpenTransaction, Status};
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
@@ -54,6 +55,12 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
     if client_metrics::is_requested(&request) {
         response.unknown_tags = client_metrics::tags(node, &request);
+    }
+    if activity_tags::text(&request.unknown_tags, GROUPS_OF_TOPIC).is_some() {
+        response.unknown_tags.push(GROUPS_OF_TOPIC, Default::default());
+    }
+    if let Some(principal) = activity_tags::text(&request.unknown_tags, PRINCIPAL).and(context.principal()) {
+        response.unknown_tags.push(PRINCIPAL, principal.to_string().into());
     }
     if request.include_denials {
         response.denials = node.activity.denials.list();

@@ -4,12 +4,15 @@ use metadata::image::Topic as Described;
 use security::{Operation, Resource};
 use types::Str;
 use wire::DescribeActivityRequest;
+use wire::activity_tags;
 use wire::describe_activity_response::{Replica, Topic};
 
 use super::page::Selection;
 use crate::activity::is_under_replicated;
 use crate::node::Node;
 use crate::request::Context;
+
+const MAX_EXCLUDED: usize = 64;
 
 /// The number of selected topics, and the requested page of them.
 pub(super) fn list(
@@ -20,10 +23,13 @@ pub(super) fn list(
     let image = context.node.cluster.image();
     let census = request.only_unhealthy_topics.then(|| context.node.activity.census.of(&image, context.node.id));
     let unhealthy = census.as_ref().map(|census| &census.unhealthy_topics);
+    let excluded = activity_tags::text(&request.unknown_tags, activity_tags::EXCLUDED_TOPICS).unwrap_or_default();
+    let excluded: Vec<&str> = excluded.split(',').take(MAX_EXCLUDED).collect();
     let mut page = selection.page();
     let mut consider = |name: &Str| {
         if selection.matches(name)
             && !(request.exclude_internal_topics && types::is_internal(name))
+            && !excluded.contains(&name.as_str())
             && unhealthy.is_none_or(|names| names.binary_search(name).is_ok())
             && context.would_allow(Operation::Describe, Resource::topic(name))
         {

@@ -3,17 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::plan::Move;
-use terminal::exit::Failure;
-use terminal::output::{explain, size};
+use health::finding::some_of;
+use health::snapshot::{is_deleted, size_in};
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{Admin, AdminError, ElectionType};
 
-use super::findings::some_of;
-use super::progress::{self, counted};
-use super::snapshot::{is_deleted, size_in};
-use super::throttle::Throttle;
+use super::{Error, Observer, Progress, Throttle, about};
+use crate::plan::Move;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// DescribeLogDirs lists all replicas of a broker, so the copied bytes are measured less often.
@@ -30,6 +27,7 @@ const MOVE_WEIGHT: u64 = 1 << 20;
 /// The state of a run.
 pub(super) struct Mover<'a> {
     admin: &'a Admin,
+    observer: &'a dyn Observer,
     pending: Vec<&'a Move>,
     running: BTreeMap<&'a TopicPartition, &'a Move>,
     /// The number of all moves and of the bytes that they copy.
@@ -42,14 +40,14 @@ pub(super) struct Mover<'a> {
 
 impl<'a> Mover<'a> {
     /// `resumed` are the reassignments that are in progress already.
-    pub(super) fn new(admin: &'a Admin, resumed: &'a [Move], moves: &'a [Move]) -> Mover<'a> {
+    pub(super) fn new(admin: &'a Admin, observer: &'a dyn Observer, resumed: &'a [Move], moves: &'a [Move]) -> Mover<'a> {
         let total = (resumed.len() + moves.len(), resumed.iter().chain(moves).map(Move::copied_bytes).sum());
         let running = resumed.iter().map(|it| (&it.key, it)).collect();
-        Mover { admin, pending: moves.iter().collect(), running, total, copied: BTreeMap::new(), down: BTreeSet::new() }
+        Mover { admin, observer, pending: moves.iter().collect(), running, total, copied: BTreeMap::new(), down: BTreeSet::new() }
     }
 
     /// Returns when no reassignment of the run is in progress any more.
-    pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let resumed: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &resumed, &resumed).await?;
         let (mut measured, mut advanced, mut furthest) = (Instant::now(), Instant::now(), 0);
@@ -74,7 +72,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Starts as many moves as the limits allow. A move waits for a running reassignment of the same partition.
-    async fn start_next(&mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Failure> {
+    async fn start_next(&mut self, throttle: &mut Throttle<'_>, max_moves: usize) -> Result<(), Error> {
         let (mut copies, mut reorders) = (max_moves.saturating_sub(self.running.len()), PARTITIONS_PER_REQUEST);
         let mut starting: Vec<&'a Move> = Vec::new();
         self.pending.retain(|&it| {
@@ -89,10 +87,13 @@ impl<'a> Mover<'a> {
         self.running.extend(starting.iter().map(|&it| (&it.key, it)));
         let running: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &starting, &running).await?;
-        let targets = starting.iter().map(|it| (it.key.clone(), it.to.clone()));
-        for (key, outcome) in self.admin.move_partitions(targets).await {
+        let (moved, resized): (Vec<&Move>, Vec<&Move>) = starting.into_iter().partition(|it| it.from.len() == it.to.len());
+        let mut outcomes = self.admin.move_partitions(moved.iter().map(|it| (it.key.clone(), it.to.clone()))).await;
+        let resized = resized.iter().map(|it| (it.key.clone(), Some(it.to.clone())));
+        outcomes.extend(self.admin.alter_partition_reassignments(resized).await);
+        for (key, outcome) in outcomes {
             if let Some(error) = outcome.err().filter(|error| !is_deleted(error)) {
-                return Err(Failure::from(error).about(format!("cannot move {key}")));
+                return Err(about(error, format!("cannot move {key}")));
             }
         }
         Ok(())
@@ -109,11 +110,7 @@ impl<'a> Mover<'a> {
             }
             down.insert(id);
             if !self.down.contains(&id) {
-                terminal::end_progress();
-                terminal::warn(&format!(
-                    "broker {id} does not respond, and the moves to it wait: start it, or press Ctrl-C and repeat the \
-                     command with --cancel"
-                ));
+                self.observer.unreachable(id);
             }
         }
         self.down = down;
@@ -131,20 +128,14 @@ impl<'a> Mover<'a> {
         let partial: u64 = self.running.keys().filter_map(|key| self.copied.get(key)).sum();
         let copied = bytes - unfinished().map(|it| it.copied_bytes()).sum::<u64>() + partial;
         let done = copied + finished as u64 * MOVE_WEIGHT;
-        let text = format!(
-            "{finished} of {}, {} of {}",
-            counted(moves, "partition"),
-            size::format(copied.min(bytes)),
-            size::format(bytes)
-        );
-        progress::show(done, bytes + moves as u64 * MOVE_WEIGHT, &text);
+        let work = (done, bytes + moves as u64 * MOVE_WEIGHT);
+        self.observer.progress(Progress { moves: (finished, moves), bytes: (copied.min(bytes), bytes), work });
         done
     }
 
     fn warn_of_stall(&self) {
         let keys: Vec<&TopicPartition> = self.running.keys().copied().collect();
-        terminal::end_progress();
-        terminal::warn(&format!(
+        self.observer.warn(&format!(
             "no progress for {} s on {}: check `vltava cluster health`, and that the throttle exceeds the write rate",
             STALL_TIMEOUT.as_secs(),
             some_of(&keys)
@@ -153,7 +144,7 @@ impl<'a> Mover<'a> {
 }
 
 /// Waits until the metadata shows these replicas. A reassignment also leaves the controller's list when it is cancelled.
-pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, Vec<NodeId>>) -> Result<(), Failure> {
+pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, Vec<NodeId>>) -> Result<(), Error> {
     let began = Instant::now();
     while !targets.is_empty() {
         let topics: BTreeSet<String> = targets.keys().map(|key| key.topic.to_string()).collect();
@@ -172,7 +163,7 @@ pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, 
         if !targets.is_empty() {
             if began.elapsed() > METADATA_TIMEOUT {
                 let keys: Vec<TopicPartition> = targets.into_keys().collect();
-                return Err(Failure::new(format!("another client has cancelled or changed moves: {}", some_of(&keys))));
+                return Err(AdminError::Invalid(format!("another client has cancelled or changed moves: {}", some_of(&keys))).into());
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -181,17 +172,16 @@ pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, 
 }
 
 /// Elects the preferred leaders. One that is not in sync is no failure: the controller elects it later.
-pub(super) async fn elect(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), Failure> {
+pub(super) async fn elect(admin: &Admin, observer: &dyn Observer, partitions: &[TopicPartition]) -> Result<(), Error> {
     let mut failed = Vec::new();
     for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
         for (key, outcome) in admin.elect_leaders(ElectionType::Preferred, Some(chunk)).await? {
             let matters = outcome.err().filter(|it| it.code() != Some(ErrorCode::ElectionNotNeeded) && !is_deleted(it));
-            failed.extend(matters.map(|error| format!("{key} ({})", explain(&error))));
+            failed.extend(matters.map(|error| format!("{key} ({})", observer.explain(&error))));
         }
     }
     if !failed.is_empty() {
-        terminal::end_progress();
-        terminal::warn(&format!("preferred leaders were not elected: {}", some_of(&failed)));
+        observer.warn(&format!("preferred leaders were not elected: {}", some_of(&failed)));
     }
     Ok(())
 }

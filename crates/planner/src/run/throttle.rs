@@ -6,36 +6,26 @@
 
 use std::collections::BTreeSet;
 
-use planner::plan::Move;
-use terminal::exit::Failure;
-use terminal::output::size;
+use health::finding::{Finding, named, named_are};
+use health::snapshot::{ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics};
 use types::NodeId;
 use vltava_client::{
     Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution, RequestError,
 };
 
-use super::findings::{Finding, named, named_are};
-use super::snapshot::{
-    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics,
-};
+use super::{Error, Observer, about};
+use crate::plan::Move;
 
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const MIN_RATE: u64 = 1024;
-
-/// Parses bytes per second, such as `50M`.
-pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
-    size::parse(text)
-        .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
-        .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
-}
 
 /// A rate that is set for this broker alone.
 fn own_rate(configs: &[ConfigEntry]) -> Option<&ConfigEntry> {
     configs.iter().find(|it| RATES.contains(&it.name.as_str()) && it.source == ConfigSource::DynamicBroker)
 }
 
-pub(super) struct Throttle<'a> {
-    snapshot: &'a Snapshot,
+/// The throttle of one run.
+pub struct Throttle<'a> {
+    pub(super) snapshot: &'a Snapshot,
     rate: Option<u64>,
     /// The topics whose lists must be removed at the end.
     topics: BTreeSet<String>,
@@ -46,7 +36,7 @@ pub(super) struct Throttle<'a> {
 
 impl<'a> Throttle<'a> {
     /// Without `rate`, the rate of an unfinished run stays in force.
-    pub(super) fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
+    pub fn new(snapshot: &'a Snapshot, rate: Option<u64>) -> Throttle<'a> {
         let topics = throttled_topics(snapshot);
         let found = snapshot.brokers.values().find_map(|it| own_rate(&it.configs)?.value.as_ref()?.parse::<u64>().ok());
         let registered = snapshot.brokers.iter().filter(|(_, broker)| broker.liveness != Liveness::Unlisted);
@@ -60,17 +50,18 @@ impl<'a> Throttle<'a> {
         }
     }
 
-    pub(super) fn rate(&self) -> Option<u64> {
+    /// Bytes per second for each broker.
+    pub fn rate(&self) -> Option<u64> {
         self.rate
     }
 
     /// Whether the cluster has a throttle that [`Throttle::remove`] would remove.
-    pub(super) fn is_set(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         self.has_set_rates || !self.topics.is_empty()
     }
 
     /// Rates without lists are the operator's. Overwriting them would lose them, because a run stores no state.
-    pub(super) fn conflict(&self) -> Option<Finding> {
+    pub fn conflict(&self) -> Option<Finding> {
         let brokers = self.snapshot.brokers.iter().filter(|(_, broker)| own_rate(&broker.configs).is_some());
         let ids: Vec<NodeId> = brokers.map(|(id, _)| *id).collect();
         if self.rate.is_none() || !self.topics.is_empty() || ids.is_empty() {
@@ -86,7 +77,7 @@ impl<'a> Throttle<'a> {
 
     /// Throttles the `starting` moves. The lists name only `running` moves, which include them, because the size of a
     /// configuration value is limited.
-    pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Failure> {
+    pub(super) async fn apply(&mut self, admin: &Admin, starting: &[&Move], running: &[&Move]) -> Result<(), Error> {
         let copies = |it: &&&Move| it.added().next().is_some();
         let topics: BTreeSet<&str> = starting.iter().filter(copies).map(|it| &*it.key.topic).collect();
         let Some(rate) = self.rate.filter(|_| !topics.is_empty()) else { return Ok(()) };
@@ -108,14 +99,14 @@ impl<'a> Throttle<'a> {
         Ok(())
     }
 
-    pub(super) async fn remove(&self, admin: &Admin) -> Result<(), Failure> {
+    /// Removes the rates, and then the lists.
+    pub async fn remove(&self, admin: &Admin, observer: &dyn Observer) -> Result<(), Error> {
         if !self.is_set() {
             return Ok(());
         }
         let missed: Vec<NodeId> = self.brokers.difference(&delete_rates(admin).await?).copied().collect();
         if !missed.is_empty() {
-            terminal::end_progress();
-            terminal::warn(&format!(
+            observer.warn(&format!(
                 "{} down and may keep the throttle: after the restart, run `vltava cluster rebalance --cancel`",
                 named_are("broker", &missed)
             ));
@@ -143,7 +134,7 @@ fn list(key: &str, moves: &[&Move]) -> String {
 }
 
 /// Deletes the rates of all brokers that respond, and returns these brokers.
-async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
+async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Error> {
     let brokers = admin.nodes().await?.into_iter();
     let changes = brokers.map(|node| (ConfigResource::broker(node.id), RATES.map(ConfigChange::delete).to_vec()));
     let mut cleared = BTreeSet::new();
@@ -151,7 +142,7 @@ async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
         match outcome {
             Ok(()) => cleared.extend(broker.name.parse::<NodeId>().ok()),
             Err(error @ AdminError::Refused { .. }) => {
-                return Err(Failure::from(error).about(format!("cannot change the throttle of broker {}", broker.name)));
+                return Err(about(error, format!("cannot change the throttle of broker {}", broker.name)));
             }
             Err(_) => {}
         }
@@ -159,28 +150,15 @@ async fn delete_rates(admin: &Admin) -> Result<BTreeSet<NodeId>, Failure> {
     Ok(cleared)
 }
 
-async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Failure> {
+async fn alter(admin: &Admin, mut changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), Error> {
     changes.retain(|(_, changes)| !changes.is_empty());
     // A dead broker is listed until it is fenced.
     let is_down = |error: &AdminError| matches!(error, AdminError::Request(RequestError::UnknownNode(_)));
     for (resource, outcome) in admin.alter_configs(changes, Execution::Apply).await {
         if let Some(error) = outcome.err().filter(|error| !is_deleted(error) && !is_down(error)) {
             let kind = format!("{:?}", resource.kind).to_lowercase();
-            return Err(Failure::from(error).about(format!("cannot change the throttle of {kind} {}", resource.name)));
+            return Err(about(error, format!("cannot change the throttle of {kind} {}", resource.name)));
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rates_have_units_and_bounds() {
-        assert_eq!(["1024", "2k", "50M", "1GiB"].map(parse_rate), [Ok(1024), Ok(2048), Ok(50 << 20), Ok(1 << 30)]);
-        for wrong in ["", "0", "1023", "-5", "M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
-            assert!(parse_rate(wrong).is_err(), "{wrong}");
-        }
-    }
 }

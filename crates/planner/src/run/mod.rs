@@ -1,0 +1,123 @@
+//! Executes and cancels plans, for the command line and the console.
+//!
+//! A run stores no state. The controller knows the reassignments in progress, and the next run plans from their targets.
+
+mod mover;
+mod throttle;
+
+use std::collections::BTreeMap;
+
+pub use health::ReadError as Error;
+use health::snapshot::{Snapshot, is_deleted};
+use types::{ErrorCode, NodeId, TopicPartition};
+use vltava_client::{Admin, AdminError};
+
+use self::mover::Mover;
+pub use self::throttle::Throttle;
+use crate::plan::Move;
+
+/// Shows a run to its operator.
+pub trait Observer {
+    /// Is called several times a second.
+    fn progress(&self, progress: Progress);
+    /// Reports a problem that does not end the run.
+    fn warn(&self, text: &str);
+    /// A broker has stopped responding, and the moves to it wait.
+    fn unreachable(&self, broker: NodeId);
+    /// The text of an error.
+    fn explain(&self, error: &AdminError) -> String {
+        error.to_string()
+    }
+}
+
+/// Each pair is the finished part and the total.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Partitions.
+    pub moves: (usize, usize),
+    /// Copied bytes.
+    pub bytes: (u64, u64),
+    /// Both in one measure, for a progress bar.
+    pub work: (u64, u64),
+}
+
+/// What a broker holds.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Load {
+    /// The number of its replicas.
+    pub replicas: u64,
+    /// The number of partitions whose preferred leader it is.
+    pub leaders: u64,
+    /// The size of its replicas.
+    pub bytes: u64,
+}
+
+/// The reassignments in progress.
+pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
+    let moving = snapshot.partitions.iter().filter(|it| it.reassignment.is_some());
+    moving.map(|it| Move { key: it.key.clone(), from: it.origin(), to: it.target(), bytes: snapshot.size_of(it) }).collect()
+}
+
+/// The final replicas of every partition that moves.
+pub fn targets(resumed: &[Move], moves: &[Move]) -> BTreeMap<TopicPartition, Vec<NodeId>> {
+    resumed.iter().chain(moves).map(|it| (it.key.clone(), it.to.clone())).collect()
+}
+
+/// Each broker's load before and after a run.
+pub fn loads(snapshot: &Snapshot, targets: &BTreeMap<TopicPartition, Vec<NodeId>>) -> BTreeMap<NodeId, [Load; 2]> {
+    let mut loads: BTreeMap<NodeId, [Load; 2]> = snapshot.brokers.keys().map(|id| (*id, Default::default())).collect();
+    for partition in &snapshot.partitions {
+        let (before, bytes) = (partition.origin(), snapshot.size_of(partition));
+        for (time, replicas) in [&before, targets.get(&partition.key).unwrap_or(&before)].into_iter().enumerate() {
+            for (position, id) in replicas.iter().enumerate() {
+                let load = &mut loads.entry(*id).or_default()[time];
+                load.replicas += 1;
+                load.leaders += u64::from(position == 0);
+                load.bytes += bytes;
+            }
+        }
+    }
+    loads
+}
+
+/// Completes the reassignments in progress and `moves`, with at most `max_moves` copies at a time. Then it elects the
+/// preferred leaders of these partitions, or of all partitions with `elects_all`.
+pub async fn execute(
+    admin: &Admin,
+    observer: &dyn Observer,
+    throttle: &mut Throttle<'_>,
+    moves: &[Move],
+    max_moves: usize,
+    elects_all: bool,
+) -> Result<(), Error> {
+    let resumed = in_progress(throttle.snapshot);
+    Mover::new(admin, observer, &resumed, moves).run(throttle, max_moves).await?;
+    throttle.remove(admin, observer).await?;
+    let targets = targets(&resumed, moves);
+    let displaced = throttle
+        .snapshot
+        .select(|it| targets.contains_key(&it.key) || (elects_all && it.leader != it.replicas.first().copied()));
+    mover::verify(admin, targets).await?;
+    mover::elect(admin, observer, &displaced).await
+}
+
+/// Cancels these reassignments. Those that have already ended are removed from the list.
+pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
+    let outcomes = admin.alter_partition_reassignments(moves.iter().map(|it| (it.key.clone(), None))).await;
+    for (key, outcome) in outcomes {
+        match outcome {
+            Err(error) if error.code() == Some(ErrorCode::NoReassignmentInProgress) || is_deleted(&error) => {
+                moves.retain(|it| it.key != key);
+            }
+            Err(error) => return Err(about(error, format!("cannot cancel the move of {key}"))),
+            Ok(()) => {}
+        }
+    }
+    Ok(())
+}
+
+fn about(error: AdminError, subject: String) -> Error {
+    Error { subject: Some(subject), error }
+}
