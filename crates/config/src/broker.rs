@@ -14,6 +14,7 @@ pub(crate) mod replication;
 pub(crate) mod sasl;
 pub(crate) mod security;
 pub(crate) mod share_groups;
+pub(crate) mod store;
 pub(crate) mod streams_groups;
 pub(crate) mod tiered;
 pub(crate) mod tls;

@@ -146,7 +146,7 @@ mod tests {
     fn a_row_says_default_bounds_change_and_effect() {
         let page = markdown();
         assert!(page.contains("| `num.partitions` | int | `1` | at least 1 | read-only | The default number of"));
-        assert!(page.contains("| tiered storage is not supported | `"));
+        assert!(page.contains("| segments are not preallocated | `"));
         assert!(page.contains("Fallback: `log.retention.ms`, `log.retention.minutes`, `log.retention.hours`."));
     }
 }

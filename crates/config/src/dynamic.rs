@@ -30,10 +30,7 @@ pub fn check_supported(scope: Scope, name: &str, value: &str) -> Result<(), Conf
 }
 
 fn asks_for_nothing(key: &Key, value: &Value) -> bool {
-    // Both keys turn tiered storage off.
-    let turns_off = matches!(key.name, "remote.log.copy.disable" | "remote.log.delete.on.disable");
-    let is_unlimited = key.name.contains("local.retention.") && *value == Value::Int(-1);
-    turns_off || is_unlimited || parse(key, key.default_text().unwrap_or_default()).is_ok_and(|it| it == *value)
+    parse(key, key.default_text().unwrap_or_default()).is_ok_and(|it| it == *value)
 }
 
 /// Whether a broker key can change without a restart, also one with a listener's prefix.
@@ -167,44 +164,12 @@ pub fn validate_topic(
     for (name, value) in overrides {
         validate(Scope::Topic, name, value)?;
     }
-    let set = |name: &str| overrides.get(name).map(String::as_str).unwrap_or_default();
-    let options = TopicOptions::resolve(overrides, broker_value);
+    let options = TopicOptions::resolve(overrides, &broker_value);
     if options.min_compaction_lag_ms > options.max_compaction_lag_ms {
         let reason = format!("it must not exceed max.compaction.lag.ms, which is {}", options.max_compaction_lag_ms);
         return Err(ConfigError::conflict("min.compaction.lag.ms", options.min_compaction_lag_ms.to_string(), reason));
     }
-    if options.remote_storage_enable && options.cleanup_policy.compact {
-        let reason = "a compacted topic cannot use remote storage";
-        return Err(ConfigError::conflict("remote.storage.enable", set("remote.storage.enable"), reason));
-    }
-    check_local(
-        "local.retention.ms",
-        options.local_retention_ms,
-        "retention.ms",
-        options.retention_ms,
-        options.remote_storage_enable,
-    )?;
-    check_local(
-        "local.retention.bytes",
-        options.local_retention_bytes,
-        "retention.bytes",
-        options.retention_bytes,
-        options.remote_storage_enable,
-    )
-}
-
-/// What is kept on local disk is a part of what is kept at all; -2 stands for all of it, -1 for no limit.
-fn check_local(name: &str, local: i64, total_name: &str, total: i64, remote: bool) -> Result<(), ConfigError> {
-    let too_much = match (local, total) {
-        (-2, _) => false,
-        (-1, total) => total != -1,
-        (local, total) => total != -1 && local > total,
-    };
-    if remote && too_much {
-        let reason = format!("local retention must not exceed {total_name}, which is {total}");
-        return Err(ConfigError::conflict(name, local.to_string(), reason));
-    }
-    Ok(())
+    crate::remote_options::check(overrides, &options, &broker_value)
 }
 
 fn row(scope: Scope, name: &str) -> Result<&'static Key, ConfigError> {
@@ -289,11 +254,7 @@ mod tests {
     #[test]
     fn values_that_ask_for_a_missing_feature_are_rejected() {
         for (scope, name, asking, harmless) in [
-            (Scope::Topic, "remote.storage.enable", "true", " False"),
-            (Scope::Topic, "local.retention.bytes", "1048576", "-2"),
-            (Scope::Topic, "local.retention.ms", "1000", "-1"),
             (Scope::Topic, "preallocate", "true", "false"),
-            (Scope::Broker, "log.local.retention.ms", "1000", "-2"),
             (Scope::Broker, "listener.name.a.sasl.kerberos.service.name", "kafka", ""),
             (Scope::Group, "streams.rack.aware.assignment.tags", "zone", ""),
         ] {
@@ -319,8 +280,6 @@ mod tests {
         assert!(validate_topic(&map(&[("min.compaction.lag.ms", "5")]), |_| None).is_ok());
         let pairs = [("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")];
         assert_eq!(refused(&pairs), "min.compaction.lag.ms");
-        let pairs = [("remote.storage.enable", "true"), ("cleanup.policy", "compact,delete")];
-        assert_eq!(refused(&pairs), "remote.storage.enable");
         let pairs = [("remote.storage.enable", "true"), ("retention.ms", "10"), ("local.retention.ms", "11")];
         assert_eq!(refused(&pairs), "local.retention.ms");
         let pairs = [("remote.storage.enable", "true"), ("retention.bytes", "10"), ("local.retention.bytes", "-1")];

@@ -10,6 +10,7 @@
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
 //! | warnings about values that are valid but doubtful | `advice.rs` |
 //! | which share of the node's memory a limit has | `memory.rs` |
+//! | the object store, and tiered and diskless topics | `store/`, `remote_options.rs` |
 //! | which keys and values are secrets | `secrets.rs` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
 //! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
@@ -33,9 +34,11 @@ mod properties;
 mod providers;
 mod quorum_voters;
 mod reason;
+mod remote_options;
 mod resolve;
 pub mod secrets;
 mod settings;
+mod store;
 mod table;
 pub mod text;
 mod topic;
@@ -53,9 +56,12 @@ pub use nearest::{nearest, nearest_of};
 pub use properties::{MAX_FILE_BYTES, Properties, PropertiesError, Property};
 pub use providers::{Elsewhere, Lookup, has_variable, is_about_providers, resolve_argument, resolve_variables};
 pub use quorum_voters::Voter;
+pub use remote_options::{DirectMode, RemoteOptions, validate_topic_change};
 pub use resolve::{BrokerLayers, Resolved, Source, SourcedValue, resolve_broker, resolve_group, resolve_topic};
 pub use secrets::is_sensitive;
 pub use settings::Settings;
+pub use store::aiven::AIVEN_STORAGE_MANAGER;
+pub use store::{RemoteLogTopic, StoreConfig, StoreProvider};
 pub use table::{FAMILIES, Family, find, keys};
 pub use topic_options::{CleanupPolicy, CompressionType, TimestampType, TopicOptions};
 pub use value::Value;

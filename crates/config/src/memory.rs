@@ -48,14 +48,20 @@ const INNER_SHARES: &[Share] = &[
     ("log.cleaner.io.buffer.size", 1, 1),
 ];
 
+/// A node with an object store scales the other fractions down to make room for these.
+const STORE_SHARES: &[Share] = &[("vltava.store.cache.bytes", 6, 1), ("vltava.store.buffer.bytes", 6, 1)];
+
 /// The budget where nobody has set one: the other half is for the pages of the logs.
 pub(crate) fn of_machine(bytes: u64) -> i64 {
     i64::try_from(bytes / 2).unwrap_or(i64::MAX).max(LEAST)
 }
 
 /// The keys that have a share, each with the most that it may be of this total.
-pub(crate) fn shares(total: i64) -> impl Iterator<Item = (&'static str, i64)> {
-    SHARES.iter().chain(INNER_SHARES).map(move |&(key, parts, each)| (key, total / PARTS * parts / each))
+pub(crate) fn shares(total: i64, has_store: bool) -> impl Iterator<Item = (&'static str, i64)> {
+    let sum = |shares: &[Share]| shares.iter().map(|share| share.1).sum::<i64>();
+    let rest = if has_store { total / sum(SHARES) * (sum(SHARES) - sum(STORE_SHARES)) } else { total };
+    let of = |total: i64| move |&(key, parts, each): &Share| (key, total / PARTS * parts / each);
+    SHARES.iter().chain(INNER_SHARES).map(of(rest)).chain(STORE_SHARES.iter().map(of(total)))
 }
 
 pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
@@ -67,17 +73,17 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<ConfigError>) {
 }
 
 /// What is in force of a key that has this value, where the budget has a say in that.
-pub(crate) fn in_force(total: i64, name: &str, value: &str) -> Option<i64> {
+pub(crate) fn in_force(total: i64, has_store: bool, name: &str, value: &str) -> Option<i64> {
     if name == TOTAL {
         return Some(total);
     }
-    let (_, most) = shares(total).find(|&(key, most)| key == name && most > 0)?;
+    let (_, most) = shares(total, has_store).find(|&(key, most)| key == name && most > 0)?;
     (value.trim().parse::<i64>().ok()? > most).then_some(most)
 }
 
 /// Keys that somebody has set to more than their share, and the longest request where the longest batch does not fit into it.
 pub(crate) fn held_down(settings: &Settings) -> Vec<Warning> {
-    let held = shares(settings.get_long(TOTAL)).filter_map(|(key, most)| {
+    let held = shares(settings.get_long(TOTAL), settings.has_store()).filter_map(|(key, most)| {
         let set = settings.explicit(key).and_then(|set| set.trim().parse().ok()).unwrap_or(0);
         let needed = if key == "socket.request.max.bytes" { settings.get_long("message.max.bytes") } else { 0 };
         (most > 0 && needed.max(set) > most).then_some(Warning::HeldToShare { key, most })
@@ -117,7 +123,7 @@ mod tests {
     #[test]
     fn kafkas_own_defaults_hold_from_four_gigabytes_on() {
         let (free, held) = (settings(&[]).unwrap(), settings(&[]).unwrap().on_machine(4 * GIB));
-        for (key, _) in shares(LEAST).filter(|(key, _)| !key.starts_with("vltava.")) {
+        for (key, _) in shares(LEAST, false).filter(|(key, _)| !key.starts_with("vltava.")) {
             assert_eq!(held.get_long(key), free.get_long(key), "{key}");
         }
     }

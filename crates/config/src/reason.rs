@@ -13,8 +13,10 @@ pub(crate) const PLAIN_SHARE_STATE: Acted = NotYet("share group state is written
 pub(crate) const BUILT_IN_ASSIGNOR: Acted =
     NotYet("share groups always use the `simple` assignor, and streams groups `sticky`");
 pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks and no rack-aware assignment");
-pub(crate) const TIERED: Acted = NotYet("tiered storage is not supported");
 
+pub(crate) const REMOTE_CACHE: Acted = Inert("remote indexes are cached in memory, within `vltava.store.cache.bytes`");
+pub(crate) const REMOTE_WAIT: Acted = Inert("a fetch waits for its own `fetch.max.wait.ms`, and the download continues");
+pub(crate) const INTER_BROKER: Acted = Inert("brokers reach `__remote_log_metadata` through the inter-broker listener");
 pub(crate) const CHOSEN: Acted = Inert(
     "any certificate that matches its private key is accepted, and the newest TLS version that both sides support is used",
 );

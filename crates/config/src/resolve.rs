@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::{Key, Kind, Scope, Synonym, Update};
 use crate::layered::bounded;
+use crate::remote_options::diskless_default;
 use crate::settings::{Settings, base_key};
 use crate::table::{find, keys};
 use crate::value::canonical;
@@ -138,6 +139,8 @@ fn resolve_with_overrides(
     broker: &BrokerLayers<'_>,
 ) -> Resolved {
     let own = overrides.get(key.name).map(|value| (key.name.to_owned(), canonical(key, value.clone()), source));
+    let implied = diskless_default(key.name, overrides, &|name| broker.value(name));
+    let own = own.or(implied.map(|value| (key.name.to_owned(), value, Source::Default)));
     let names: Vec<&str> = key.synonyms.iter().map(|synonym| synonym.key).collect();
     let mut values: Vec<(String, String, Source)> = own.into_iter().chain(broker.values(&names)).collect();
     if values.is_empty() {

@@ -18,7 +18,9 @@ use crate::memory;
 use crate::nearest::nearest;
 use crate::providers::is_setting_of_a_provider;
 use crate::quorum_voters::Voter;
+use crate::remote_options::{DIRECT, DISKLESS};
 use crate::secrets::{MASK, Masker};
+use crate::store::{self, RemoteLogTopic, StoreConfig};
 use crate::table::{find, keys};
 use crate::valid::address_counts;
 use crate::value::{Value, parse};
@@ -48,6 +50,7 @@ pub struct Settings {
     explicit: BTreeMap<String, String>,
     values: BTreeMap<&'static str, Value>,
     listeners: Listeners,
+    store: Option<Box<StoreConfig>>,
 }
 
 impl Settings {
@@ -73,7 +76,11 @@ impl Settings {
         if !errors.is_empty() {
             return Err(errors);
         }
-        let mut settings = Settings { explicit, values, listeners: Listeners::default() };
+        let mut settings = Settings { explicit, values, listeners: Listeners::default(), store: None };
+        match store::of_node(&settings.explicit, &mut warnings) {
+            Ok(store) => settings.store = store.map(Box::new),
+            Err(error) => errors.push(error),
+        }
         checks::check(&settings, &mut errors);
         let resolved = listeners::resolve(&settings.listener_texts());
         match resolved {
@@ -120,7 +127,7 @@ impl Settings {
     fn within(mut self, total: i64) -> Settings {
         if total > 0 {
             self.values.insert(memory::TOTAL, Value::Int(total));
-            for (key, most) in memory::shares(total) {
+            for (key, most) in memory::shares(total, self.has_store()) {
                 self.values.insert(key, Value::Int(self.get_long(key).min(most)));
             }
         }
@@ -129,7 +136,7 @@ impl Settings {
 
     /// What is in force of a key with this value, where [`Settings::on_machine`] makes something else of it.
     pub fn in_force(&self, name: &str, value: &str) -> Option<i64> {
-        memory::in_force(self.get_long(memory::TOTAL), name, value)
+        memory::in_force(self.get_long(memory::TOTAL), self.has_store(), name, value)
     }
 
     /// For how many threads that serve there is memory.
@@ -249,6 +256,28 @@ impl Settings {
     /// Where this node listens.
     pub fn listeners(&self) -> &Listeners {
         &self.listeners
+    }
+
+    /// The node's object store, if it has one.
+    pub fn store(&self) -> Option<StoreConfig> {
+        self.store.as_deref().cloned()
+    }
+
+    /// Whether the node has an object store.
+    pub fn has_store(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// Whether lists of a topic's keys include this one while it is not set. Without a store, they equal Kafka's.
+    pub fn lists(&self, key: &Key) -> bool {
+        self.has_store() || key.scope != Scope::Topic || ![DISKLESS, DIRECT].contains(&key.name)
+    }
+
+    /// The settings for creating `__remote_log_metadata`.
+    pub fn remote_log_topic(&self) -> RemoteLogTopic {
+        let replicas = self.get_int("offsets.topic.replication.factor") as i16;
+        // The keys are valid if the node has a store.
+        RemoteLogTopic::from_pairs(&self.explicit, replicas).unwrap_or(RemoteLogTopic::with_replicas(replicas))
     }
 
     /// Host and port of metrics and health; none where they are not served.
@@ -384,8 +413,8 @@ fn is_key_of_a_service(name: &str) -> bool {
 /// Keys that are handed to a plug-in have its prefix and no row.
 fn plugin_key(name: &str) -> Warning {
     let owners = [
-        ("rsm.config.", "remote.log.storage.manager.class.name"),
-        ("rlmm.config.", "remote.log.metadata.manager.class.name"),
+        ("rsm.config.", "remote.log.storage.manager.class.path"),
+        ("rlmm.config.", "remote.log.metadata.manager.class.path"),
     ];
     let owner = owners.iter().find(|(prefix, _)| name.starts_with(prefix)).and_then(|(_, owner)| base_key(owner));
     match owner.map(|key| key.acted_on) {

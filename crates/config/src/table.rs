@@ -85,6 +85,11 @@ pub const FAMILIES: &[Family] = &[
         keys: broker::tiered::KEYS,
     },
     Family {
+        title: "Object store",
+        words: "The [object store](object-storage.md), diskless topics and the backup. These keys exist only in Vltava.",
+        keys: broker::store::KEYS,
+    },
+    Family {
         title: "TLS",
         words: "Certificates and protocols. Prefix a key with `listener.name.<name>.` to set it for one listener.",
         keys: broker::tls::KEYS,
@@ -154,7 +159,7 @@ mod tests {
         let own = |key: &&Key| key.name.starts_with("vltava.");
         let live = broker::live::KEYS.len();
         assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - OF_THE_AUTHORIZER, 379);
-        assert_eq!(keys(Scope::Topic).count(), 38);
+        assert_eq!(keys(Scope::Topic).filter(|key| !own(key) && key.name != "diskless.enable").count(), 38);
         assert_eq!(keys(Scope::Group).filter(|key| !own(key)).count(), 27);
         assert_eq!(BY_NAME.len(), all().count());
     }

@@ -92,23 +92,30 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
     "delete.retention.ms" Long = Is("86400000"), AtLeast(0), Medium, PerResource, Yes,
         from [same("log.cleaner.delete.retention.ms")];
         "How long tombstones are retained in a compacted topic, in milliseconds."
-    "remote.storage.enable" Bool = Is("false"), Any, Medium, PerResource, TIERED;
+    "remote.storage.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether tiered storage is enabled for this topic."
-    "remote.copy.lag.bytes" Long = Is("-1"), AtLeast(-1), Medium, PerResource, TIERED,
+    "diskless.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
+        "Whether the topic replicates through the object store. It also sets `remote.storage.enable`, and lowers the \
+         defaults of `segment.bytes`, `segment.ms` and `local.retention.ms` to 128 MiB, one hour and five minutes."
+    "vltava.diskless.direct" Str = Is("never"), OneOf(&["never", "auto", "always"]), Medium, PerResource, Yes,
+        from [same("vltava.diskless.direct")];
+        "When a diskless topic replicates directly and uploads afterwards: `never`, `always`, or `auto` for when that \
+         is cheaper or the store is slow."
+    "remote.copy.lag.bytes" Long = Is("-1"), AtLeast(-1), Medium, PerResource, Yes,
         from [same("log.remote.copy.lag.bytes")];
         "A segment is copied to remote storage once this many newer bytes follow it."
-    "remote.copy.lag.ms" Long = Is("0"), AtLeast(-1), Medium, PerResource, TIERED,
+    "remote.copy.lag.ms" Long = Is("0"), AtLeast(-1), Medium, PerResource, Yes,
         from [same("log.remote.copy.lag.ms")];
         "A segment is copied to remote storage once its newest record is this old, in milliseconds."
-    "remote.log.copy.disable" Bool = Is("false"), Any, Medium, PerResource, TIERED;
+    "remote.log.copy.disable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether copying to remote storage is disabled. Existing remote segments remain readable."
-    "remote.log.delete.on.disable" Bool = Is("false"), Any, Medium, PerResource, TIERED;
+    "remote.log.delete.on.disable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether remote segments are deleted when tiered storage is disabled for this topic."
-    "local.retention.ms" Long = Is("-2"), AtLeast(-2), Medium, PerResource, TIERED,
+    "local.retention.ms" Long = Is("-2"), AtLeast(-2), Medium, PerResource, Yes,
         from [same("log.local.retention.ms")];
         "How long records are retained locally after they are copied to remote storage, in milliseconds. -2 uses \
          `retention.ms`."
-    "local.retention.bytes" Long = Is("-2"), AtLeast(-2), Medium, PerResource, TIERED,
+    "local.retention.bytes" Long = Is("-2"), AtLeast(-2), Medium, PerResource, Yes,
         from [same("log.local.retention.bytes")];
         "The number of bytes retained locally after they are copied to remote storage. -2 uses `retention.bytes`."
 };

@@ -74,7 +74,7 @@ async fn who_creates_a_topic_is_told_what_holds_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tiered_storage_is_rejected_for_new_and_existing_topics() {
+async fn tiered_storage_is_rejected_without_a_store() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let (key, invalid) = ("remote.storage.enable", ErrorCode::InvalidConfig.code());

@@ -131,6 +131,20 @@ impl ConfigRules for KeyTable {
         checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
     }
 
+    fn check_transition(
+        &self,
+        resource: &ConfigResource,
+        present: &Configs,
+        configs: &Configs,
+    ) -> Result<Vec<(Str, Str)>, Refusal> {
+        if resource.kind != ResourceType::TOPIC {
+            return Ok(Vec::new());
+        }
+        let implied = config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
+            .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        Ok(implied.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
     fn is_list(&self, kind: ResourceType, name: &str) -> bool {
         if kind == ResourceType::CLIENT_METRICS {
             return Subscription::is_list(name);
@@ -158,6 +172,7 @@ impl ConfigRules for KeyTable {
         let set = plain(configs);
         let mut effective: Vec<EffectiveConfig> = config::keys(Scope::Topic)
             .filter(|key| key.importance != config::Importance::Internal)
+            .filter(|key| self.settings.lists(key) || set.contains_key(key.name))
             .filter_map(|key| config::resolve_topic(key.name, &set, &layers))
             .map(|resolved| EffectiveConfig {
                 value: resolved

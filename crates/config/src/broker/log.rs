@@ -46,10 +46,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The number of bytes retained per partition. -1 means no limit."
     "log.retention.check.interval.ms" Long = Is("300000"), AtLeast(1), Medium, ReadOnly, Yes;
         "How often logs are checked for segments to delete, in milliseconds."
-    "log.local.retention.ms" Long = Is("-2"), AtLeast(-2), Medium, ClusterWide, TIERED;
+    "log.local.retention.ms" Long = Is("-2"), AtLeast(-2), Medium, ClusterWide, Yes;
         "How long records are retained locally after they are copied to remote storage, in milliseconds. -2 uses the \
          total retention time."
-    "log.local.retention.bytes" Long = Is("-2"), AtLeast(-2), Medium, ClusterWide, TIERED;
+    "log.local.retention.bytes" Long = Is("-2"), AtLeast(-2), Medium, ClusterWide, Yes;
         "The number of bytes retained locally after they are copied to remote storage. -2 uses the total retention \
          size."
     "log.flush.interval.messages" Long = Is("9223372036854775807"), AtLeast(1), High, ClusterWide, Yes;

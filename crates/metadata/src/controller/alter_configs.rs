@@ -97,7 +97,7 @@ pub(super) fn alter_each<C>(
     results
 }
 
-fn change(draft: &mut Draft<'_>, resource: &ConfigResource, changes: Vec<Change>) -> Result<(), Refusal> {
+fn change(draft: &mut Draft<'_>, resource: &ConfigResource, mut changes: Vec<Change>) -> Result<(), Refusal> {
     check_kind(resource)?;
     let present = draft.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = Configs::clone(&present);
@@ -112,6 +112,10 @@ fn change(draft: &mut Draft<'_>, resource: &ConfigResource, changes: Vec<Change>
     draft.options().configs.check(resource, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
         draft.options().configs.check_new(resource.kind, name, value)?;
+    }
+    for (name, value) in draft.options().configs.check_transition(resource, &present, &configs)? {
+        changes.retain(|change| change.0 != name);
+        changes.push((name, Some(value)));
     }
     check_existence(draft, resource)?;
     let mut clears_eligible = false;

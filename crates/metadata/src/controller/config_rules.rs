@@ -15,6 +15,16 @@ pub trait ConfigRules: Send + Sync {
         Ok(())
     }
 
+    /// Checks the step from the `present` values to `configs`, and returns further values that must be stored with them.
+    fn check_transition(
+        &self,
+        _resource: &ConfigResource,
+        _present: &Configs,
+        _configs: &Configs,
+    ) -> Result<Vec<(Str, Str)>, Refusal> {
+        Ok(Vec::new())
+    }
+
     /// Is the value of this key a list, to which can be appended?
     fn is_list(&self, kind: ResourceType, name: &str) -> bool;
 

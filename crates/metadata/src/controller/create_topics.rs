@@ -176,7 +176,11 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
         configs.insert(name.clone(), value.clone());
     }
     if !configs.is_empty() {
-        draft.options().configs.check(&ConfigResource::topic(&topic.name), &configs)?;
+        let resource = ConfigResource::topic(&topic.name);
+        draft.options().configs.check(&resource, &configs)?;
+        for (name, value) in draft.options().configs.check_transition(&resource, &Configs::new(), &configs)? {
+            configs.insert(name, value);
+        }
     }
     for (name, value) in &configs {
         draft.options().configs.check_new(ResourceType::TOPIC, name, value)?;

@@ -91,7 +91,10 @@ fn describe(
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
             let set = set_for(&image, &resource);
-            names(Scope::Topic).filter_map(|name| config::resolve_topic(name, &set, &layers)).collect()
+            let is_listed = |name: &&str| {
+                set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
+            };
+            names(Scope::Topic).filter(is_listed).filter_map(|name| config::resolve_topic(name, &set, &layers)).collect()
         }
         ResourceType::BROKER if asked.resource_name.is_empty() => {
             let set = live.for_all().keys().filter(|name| wanted(name));

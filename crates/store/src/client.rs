@@ -1,0 +1,218 @@
+//! Requests to a real store. Each runs as a task with a timeout, and ends when its future is dropped.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::{StoreConfig, StoreProvider};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutOptions};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::instrument::WithSubscriber;
+
+use crate::error::{CHECK_NETWORK, check_size, explain};
+use crate::monitor::Operation;
+use crate::{ErrorKind, Object, Result, StoreError, is_valid_name, providers};
+
+const MAX_THREADS: usize = 4;
+/// For files and host name lookups.
+const MAX_BLOCKING_THREADS: usize = 32;
+/// The timeout applies to this many entries of a listing.
+const PAGE_OBJECTS: usize = 1000;
+const MAX_LISTED_OBJECTS: usize = 20_000_000;
+
+/// The threads of all stores in this process. They start with the first store.
+pub(crate) fn threads() -> Result<Handle> {
+    static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+        let count = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(count).max_blocking_threads(MAX_BLOCKING_THREADS);
+        builder.thread_name("vltava-store").enable_all().build()
+    });
+    match &*THREADS {
+        Ok(threads) => Ok(threads.handle().clone()),
+        Err(error) => Err(StoreError::new(ErrorKind::Unavailable, format!("cannot start the store's threads: {error}"))),
+    }
+}
+
+pub(crate) struct Client {
+    objects: Arc<dyn ObjectStore>,
+    config: Arc<StoreConfig>,
+    /// What precedes each name. It need not end with a slash.
+    prefix: String,
+    threads: Handle,
+}
+
+impl Client {
+    pub(crate) fn new(config: &StoreConfig, threads: Handle) -> Result<Client> {
+        let mut prefix = config.prefix.clone();
+        if config.provider == StoreProvider::File {
+            let root = std::path::absolute(&config.bucket).map_err(|error| providers::invalid(config, error))?;
+            prefix = crate::as_prefix(root.to_string_lossy().trim_start_matches('/')) + &prefix;
+        }
+        if !is_valid_name(&format!("{prefix}name")) {
+            return Err(providers::invalid(config, "its path contains `//`, `.`, `..` or a control character"));
+        }
+        Ok(Client { objects: providers::build(config)?, config: Arc::new(config.clone()), prefix, threads })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.config.url
+    }
+
+    /// Starts a request now, and returns the future of its result.
+    pub(crate) fn start<T: Send + 'static>(
+        &self,
+        operation: Operation,
+        name: &str,
+        request: BoxFuture<'static, object_store::Result<T>>,
+    ) -> BoxFuture<'static, Result<T>> {
+        let what = format!("cannot {} {}/{name}", operation.verb(), self.url());
+        let (config, timeout) = (self.config.clone(), self.config.timeout);
+        let task = AbortOnDropHandle::new(self.threads.spawn(limited(timeout, request)));
+        Box::pin(async move {
+            let (cause, remedy) = match task.await {
+                Ok(Some(result)) => return result.map_err(|error| explain(&config, operation, &what, &error)),
+                Ok(None) => (format!("no response within {timeout:?}"), CHECK_NETWORK),
+                Err(_) => ("the request was aborted".to_owned(), "check the credentials for invalid characters"),
+            };
+            Err(StoreError::new(ErrorKind::Unavailable, format!("{what}: {cause}")).with_remedy(remedy))
+        })
+    }
+
+    fn locate(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
+        let path = Path::parse(format!("{}{name}", self.prefix)).ok().filter(|_| is_valid_name(name));
+        Ok((self.objects.clone(), path.ok_or_else(|| invalid_name(name))?))
+    }
+
+    /// The innermost directory that contains all names with this prefix.
+    fn directory(&self, prefix: &str) -> Result<Path> {
+        let full = format!("{}{prefix}", self.prefix);
+        Path::parse(full.rsplit_once('/').map_or("", |it| it.0)).map_err(|_| invalid_name(prefix))
+    }
+
+    fn name_of(&self, path: &Path) -> Option<String> {
+        path.as_ref().strip_prefix(&self.prefix).filter(|name| is_valid_name(name)).map(str::to_owned)
+    }
+
+    pub(crate) async fn put(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
+        let (objects, path) = self.locate(name)?;
+        let request = async move { objects.put_opts(&path, content.into_iter().collect(), options).await.map(drop) };
+        self.start(Operation::Put, name, request.boxed()).await
+    }
+
+    pub(crate) async fn start_multipart(&self, name: &str) -> Result<Box<dyn MultipartUpload>> {
+        let (objects, path) = self.locate(name)?;
+        self.start(Operation::Put, name, async move { objects.put_multipart(&path).await }.boxed()).await
+    }
+
+    /// Deletes the parts in the background, if the store can be reached.
+    pub(crate) fn abort_multipart(&self, mut upload: Box<dyn MultipartUpload>) {
+        self.threads.spawn(limited(self.config.timeout, async move { upload.abort().await }.boxed()));
+    }
+
+    pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>, max_bytes: u64) -> Result<Bytes> {
+        let (objects, path) = self.locate(name)?;
+        let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
+        let end = range.as_ref().map_or(0, |range| range.end);
+        let request = async move {
+            let response = objects.get_opts(&path, options).await?;
+            let size = response.meta.size;
+            Ok((size, if (end..=max_bytes).contains(&size) { response.bytes().await? } else { Bytes::new() }))
+        };
+        let (size, content) = self.start(Operation::Get, name, request.boxed()).await?;
+        check_size(name, size, end, max_bytes)?;
+        if content.len() as u64 != range.map_or(size, |range| range.end - range.start) {
+            let problem = format!("cannot read {}/{name}: the response has the wrong length", self.url());
+            return Err(StoreError::new(ErrorKind::Unavailable, problem).with_remedy(CHECK_NETWORK));
+        }
+        Ok(content)
+    }
+
+    pub(crate) async fn size(&self, name: &str) -> Result<u64> {
+        let (objects, path) = self.locate(name)?;
+        let request = async move {
+            match objects.head(&path).await {
+                Ok(meta) => Ok(meta.size),
+                // Only the response to a GET has the error code, which tells a missing object from a missing bucket.
+                Err(_) => objects.get(&path).await.map(|response| response.meta.size),
+            }
+        };
+        self.start(Operation::Get, name, request.boxed()).await
+    }
+
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>> {
+        let directory = self.directory(prefix)?;
+        let mut entries = {
+            // A directory is listed on blocking threads only if the stream is created inside a runtime.
+            let _runtime = self.threads.enter();
+            self.objects.list(Some(&directory))
+        };
+        let mut found = Vec::new();
+        while found.len() < MAX_LISTED_OBJECTS {
+            let request = async move {
+                let page: Vec<_> = entries.by_ref().take(PAGE_OBJECTS).try_collect().await?;
+                Ok((page, entries))
+            };
+            let (page, rest) = self.start(Operation::List, prefix, request.boxed()).await?;
+            found.extend(page.iter().filter_map(|it| Some(Object { name: self.name_of(&it.location)?, size: it.size })));
+            if page.len() < PAGE_OBJECTS {
+                found.sort_unstable();
+                return Ok(found);
+            }
+            entries = rest;
+        }
+        let problem = format!("{}/{prefix} has more than {MAX_LISTED_OBJECTS} objects", self.url());
+        Err(StoreError::new(ErrorKind::Misconfigured, problem).with_remedy("give the cluster a prefix of its own"))
+    }
+
+    pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
+        let (objects, directory) = (self.objects.clone(), self.directory(prefix)?);
+        let request = async move { objects.list_with_delimiter(Some(&directory)).await };
+        let listing = self.start(Operation::List, prefix, request.boxed()).await?;
+        let mut names: Vec<String> = listing.common_prefixes.iter().filter_map(|path| self.name_of(path)).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<()> {
+        let (objects, path) = self.locate(name)?;
+        let is_file = self.config.provider == StoreProvider::File;
+        let request = async move {
+            let deleted = objects.delete(&path).await;
+            if is_file {
+                fsync_parent(&path).await?;
+            }
+            deleted
+        };
+        match self.start(Operation::Delete, name, request.boxed()).await {
+            Err(error) if error.is_not_found() => Ok(()),
+            result => result,
+        }
+    }
+}
+
+/// The library does not fsync a deletion. After a power cut, a restore could then find a replaced segment again.
+async fn fsync_parent(path: &Path) -> object_store::Result<()> {
+    let mut parent = std::path::PathBuf::from(format!("/{path}"));
+    parent.pop();
+    match tokio::task::spawn_blocking(move || runtime::Disk::os().sync_dir(&parent)).await? {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(object_store::Error::Generic { store: "file", source: Box::new(error) })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs a request until the timeout, without the library's log line for each retry.
+async fn limited<T>(timeout: Duration, request: BoxFuture<'static, T>) -> Option<T> {
+    tokio::time::timeout(timeout, request.with_subscriber(tracing::Dispatch::none())).await.ok()
+}
+
+pub(crate) fn invalid_name(name: &str) -> StoreError {
+    StoreError::new(ErrorKind::Corrupt, format!("{name:?} is not a valid object name"))
+}

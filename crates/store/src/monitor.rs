@@ -1,0 +1,102 @@
+//! Counts a client's requests, and logs the start and the end of a failure instead of each failed request.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{ErrorKind, Result, StoreError};
+
+/// A failure is forgotten after this time, because nothing may repeat the request.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(180);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+impl Operation {
+    pub(crate) fn verb(self) -> &'static str {
+        ["write", "read", "list", "delete"][self as usize]
+    }
+}
+
+/// Counts of completed requests. Immediate retries and further pages of a listing are not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// Writes, including each step of a multipart upload.
+    pub puts: u64,
+    /// Reads.
+    pub gets: u64,
+    /// Listings.
+    pub lists: u64,
+    /// Deletions.
+    pub deletes: u64,
+    /// Bytes written.
+    pub put_bytes: u64,
+    /// Bytes read.
+    pub get_bytes: u64,
+    /// Requests that failed, other than for the absence, presence or size of their object.
+    pub errors: u64,
+}
+
+impl Stats {
+    pub(crate) fn count(&mut self, operation: Operation, bytes: usize) {
+        match operation {
+            Operation::Put => (self.puts, self.put_bytes) = (self.puts + 1, self.put_bytes + bytes as u64),
+            Operation::Get => (self.gets, self.get_bytes) = (self.gets + 1, self.get_bytes + bytes as u64),
+            Operation::List => self.lists += 1,
+            Operation::Delete => self.deletes += 1,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Monitor(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    stats: Stats,
+    /// For each operation whose last request failed.
+    failures: [Option<(Instant, StoreError)>; 4],
+}
+
+impl State {
+    fn recent(&self) -> impl Iterator<Item = &StoreError> {
+        self.failures.iter().flatten().filter(|(at, _)| at.elapsed() < FAILURE_LIFETIME).map(|(_, error)| error)
+    }
+}
+
+impl Monitor {
+    pub(crate) fn record<T>(&self, operation: Operation, bytes: usize, result: Result<T>) -> Result<T> {
+        self.update(operation, if result.is_ok() { bytes } else { 0 }, result.as_ref().err());
+        result
+    }
+
+    fn update(&self, operation: Operation, bytes: usize, error: Option<&StoreError>) {
+        use ErrorKind::{Denied, Misconfigured, Unavailable};
+        let mut state = self.0.lock();
+        state.stats.count(operation, bytes);
+        if let Some(error) = error.filter(|it| matches!(it.kind(), Denied | Misconfigured | Unavailable)) {
+            state.stats.errors += 1;
+            if state.recent().all(|known| known.kind() != error.kind()) {
+                tracing::warn!(%error, "object store requests are failing");
+            }
+            state.failures[operation as usize] = Some((Instant::now(), error.clone()));
+        } else if state.failures[operation as usize].take().is_some() && state.recent().next().is_none() {
+            tracing::info!("object store requests are succeeding again");
+        }
+    }
+
+    pub(crate) fn stats(&self) -> Stats {
+        self.0.lock().stats
+    }
+
+    pub(crate) fn failure(&self) -> Option<StoreError> {
+        self.0.lock().recent().next().cloned()
+    }
+}

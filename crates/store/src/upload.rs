@@ -1,0 +1,119 @@
+//! Writes a large object in parts. A small one takes a single request.
+
+use std::collections::VecDeque;
+use std::mem::{replace, take};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use object_store::MultipartUpload;
+
+use crate::client::Client;
+use crate::monitor::Operation;
+use crate::{Backend, ErrorKind, Result, Store, StoreError};
+
+/// The size of every part but the last. Some stores reject parts of different sizes.
+pub const PART_BYTES: usize = 8 << 20;
+const MAX_PARTS_IN_FLIGHT: usize = 2;
+/// The most content that an upload holds between two calls.
+pub const UPLOAD_MEMORY_BYTES: usize = (MAX_PARTS_IN_FLIGHT + 1) * PART_BYTES;
+
+/// An object that is being written. It becomes visible in [`Upload::finish`]. Dropping it aborts the upload.
+pub struct Upload {
+    store: Store,
+    name: String,
+    part: Vec<Bytes>,
+    part_bytes: usize,
+    multipart: Option<Box<dyn MultipartUpload>>,
+    in_flight: VecDeque<(usize, BoxFuture<'static, Result<()>>)>,
+    /// A write failed or was cancelled, so the object would have a gap.
+    is_broken: bool,
+}
+
+impl Upload {
+    pub(crate) fn new(store: Store, name: &str) -> Upload {
+        let (name, in_flight) = (name.to_owned(), VecDeque::new());
+        Upload { store, name, part: Vec::new(), part_bytes: 0, multipart: None, in_flight, is_broken: false }
+    }
+
+    /// Appends content. After an error, every further call fails.
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<()> {
+        self.begin_call()?;
+        if let Backend::Real(client) = self.store.backend.clone() {
+            while self.part_bytes + bytes.len() > PART_BYTES {
+                self.append(bytes.split_to(PART_BYTES - self.part_bytes));
+                self.send_part(&client).await?;
+            }
+        }
+        self.append(bytes);
+        self.is_broken = false;
+        Ok(())
+    }
+
+    /// Makes the object visible and durable.
+    pub async fn finish(mut self) -> Result<()> {
+        self.begin_call()?;
+        let store = self.store.clone();
+        let (Backend::Real(client), true) = (&store.backend, self.multipart.is_some()) else {
+            return store.put_parts(&self.name, take(&mut self.part)).await;
+        };
+        self.send_part(client).await?;
+        self.wait_until_in_flight(0).await?;
+        let mut multipart = self.take_multipart(client).await?;
+        let request = async move {
+            let result = multipart.complete().await.map(drop);
+            if result.is_err() {
+                let _ = multipart.abort().await;
+            }
+            result
+        };
+        store.monitor.record(Operation::Put, 0, client.start(Operation::Put, &self.name, request.boxed()).await)
+    }
+
+    fn begin_call(&mut self) -> Result<()> {
+        if replace(&mut self.is_broken, true) {
+            return Err(StoreError::new(ErrorKind::Unavailable, format!("a part of {} was not written", self.name)));
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, bytes: Bytes) {
+        self.part_bytes += bytes.len();
+        self.part.extend(Some(bytes).filter(|bytes| !bytes.is_empty()));
+    }
+
+    async fn take_multipart(&mut self, client: &Client) -> Result<Box<dyn MultipartUpload>> {
+        if let Some(multipart) = self.multipart.take() {
+            return Ok(multipart);
+        }
+        let started = client.start_multipart(&self.name).await;
+        self.store.monitor.record(Operation::Put, 0, started)
+    }
+
+    async fn send_part(&mut self, client: &Client) -> Result<()> {
+        self.wait_until_in_flight(MAX_PARTS_IN_FLIGHT - 1).await?;
+        let multipart = self.take_multipart(client).await?;
+        let request = self.multipart.insert(multipart).put_part(take(&mut self.part).into_iter().collect());
+        self.in_flight.push_back((take(&mut self.part_bytes), client.start(Operation::Put, &self.name, request)));
+        Ok(())
+    }
+
+    async fn wait_until_in_flight(&mut self, count: usize) -> Result<()> {
+        while self.in_flight.len() > count
+            && let Some((bytes, part)) = self.in_flight.pop_front()
+        {
+            let result = part.await;
+            self.store.monitor.record(Operation::Put, bytes, result)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.in_flight.clear();
+        if let (Backend::Real(client), Some(multipart)) = (&self.store.backend, self.multipart.take()) {
+            client.abort_multipart(multipart);
+        }
+    }
+}
