@@ -34,7 +34,7 @@ pub use reader::{MAX_TEXT_LENGTH, Reader};
 pub use records::Records;
 #[cfg(any(test, feature = "arbitrary"))]
 pub use sampler::{Sample, Sampler};
-pub use tags::{LOG_ALERTS_TAG, UnknownTags};
+pub use tags::{CLIENT_METRICS_TAG, LOG_ALERTS_TAG, UnknownTags};
 pub use value::{TaggedStruct, Value, Writable};
 pub use writer::{COPY_LIMIT, KnownTag, Writer};
 

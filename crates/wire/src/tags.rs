@@ -12,6 +12,8 @@ pub struct UnknownTags(Option<Box<Vec<(u32, Bytes)>>>);
 
 /// In a DescribeActivity request, this empty field asks for [`crate::LogAlerts`]. The status has them under the same tag.
 pub const LOG_ALERTS_TAG: u32 = 10041;
+/// In a DescribeActivity request, this empty field asks for the pushed client metrics. The response has them as JSON.
+pub const CLIENT_METRICS_TAG: u32 = 10050;
 
 impl UnknownTags {
     /// None at all?

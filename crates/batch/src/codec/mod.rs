@@ -9,6 +9,7 @@ mod lz4;
 mod snappy;
 mod zstd;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Read};
 
@@ -70,6 +71,19 @@ impl Codec {
             return Some(Codec::None);
         }
         Codec::ALL.into_iter().find(|codec| codec.name() == name)
+    }
+
+    /// Compresses a payload that is not a record batch, at the default level.
+    pub fn compress(self, input: &[u8]) -> Result<Vec<u8>, BatchError> {
+        pack(Compression::new(self), input)
+    }
+
+    /// Decompresses a payload that is not a record batch. The limit does not apply to an uncompressed one.
+    pub fn decompress(self, input: &[u8], limit: DecompressionLimit) -> Result<Cow<'_, [u8]>, BatchError> {
+        match self {
+            Codec::None => Ok(Cow::Borrowed(input)),
+            _ => Unpacker::new(self, input, limit)?.read_to_end().map(Cow::Owned),
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use batch::{BatchError, BatchView, Codec, DecompressionLimit, HEADER_LENGTH, LOG_OVERHEAD, MAGIC, UnpackedRecords};
+use batch::{BatchError, Codec, DecompressionLimit};
 use types::ErrorCode;
 
 /// The attributes of a data point and its resource. One more is read, so that the caller can detect the excess.
@@ -33,17 +33,6 @@ pub(super) struct Point<'a> {
     pub(super) is_delta: bool,
 }
 
-/// A record batch with this body. `batch` applies its codecs, with their limits, only to batches.
-pub(super) fn as_batch(codec: Codec, body: &[u8]) -> Vec<u8> {
-    let (base_offset, leader_epoch, crc) = ([0; 8], [0; 4], [0; 4]);
-    let length = ((HEADER_LENGTH - LOG_OVERHEAD + body.len()) as i32).to_be_bytes();
-    let fields: [&[u8]; 6] = [&base_offset, &length, &leader_epoch, &[MAGIC as u8], &crc, &[0, codec.id()]];
-    let mut bytes = fields.concat();
-    bytes.resize(HEADER_LENGTH, 0);
-    bytes.extend_from_slice(body);
-    bytes
-}
-
 /// Visits the data points of a payload that decompresses to at most `limit` bytes.
 pub(super) fn read(
     codec: Codec,
@@ -51,13 +40,11 @@ pub(super) fn read(
     limit: u64,
     visit: &mut dyn FnMut(Point<'_>),
 ) -> Result<(), ErrorCode> {
-    let (bytes, mut buffer) = (as_batch(codec, payload), UnpackedRecords::default());
-    let view = BatchView::parse(&bytes).map_err(|_| MALFORMED)?;
-    let data = buffer.of(&view, DecompressionLimit::bytes(limit)).map_err(|error| match error {
+    let data = codec.decompress(payload, DecompressionLimit::bytes(limit)).map_err(|error| match error {
         BatchError::UnpacksTooLarge { .. } => ErrorCode::TelemetryTooLarge,
         _ => MALFORMED,
     })?;
-    for resource_metrics in Message::parse(data)?.children(1) {
+    for resource_metrics in Message::parse(&data)?.children(1) {
         let (resource_metrics, mut attributes) = (resource_metrics?, Vec::new());
         for resource in resource_metrics.children(1) {
             read_attributes(resource?, 1, &mut attributes)?;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use batch::{BatchView, HEADER_LENGTH, Retained};
 use metadata::image::{Configs, ResourceType};
 use records::{ConfigRecord, MetadataRecord};
 use runtime::Random;
@@ -39,9 +38,7 @@ fn metric(name: &str, labels: &[(&str, &str)], value: f64, is_delta: bool) -> Ve
 }
 
 fn compress(codec: Codec, payload: &[u8]) -> Vec<u8> {
-    let (empty, mut output) = (otlp::as_batch(codec, &[]), Vec::new());
-    Retained::default().write(&BatchView::parse(&empty).unwrap(), payload, None, &mut output).unwrap();
-    output.split_off(HEADER_LENGTH)
+    codec.compress(payload).unwrap()
 }
 
 fn sender(number: usize) -> Sender {

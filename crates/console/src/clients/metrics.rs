@@ -10,8 +10,6 @@ use vltava_client::DescribeActivityRequest;
 use crate::frame::{Context, Listing, Outcome, fmt};
 use crate::survey::Survey;
 
-/// The tagged field of DescribeActivity, which the broker's `describe_activity/client_metrics.rs` describes.
-const TAG: u32 = 10_050;
 const MAX_SERIES_PER_BROKER: i32 = 2_000;
 
 #[derive(Serialize, Template)]
@@ -55,11 +53,11 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut listing = Listing::new(&context, "client");
     let filter = listing.search.as_str().into();
     let mut request = DescribeActivityRequest { filter, limit: MAX_SERIES_PER_BROKER, ..Default::default() };
-    request.unknown_tags.push(TAG, Bytes::new());
+    request.unknown_tags.push(wire::CLIENT_METRICS_TAG, Bytes::new());
     let survey = Survey::require(&context, &request, "client metrics").await?;
     let mut rows: Vec<Row> = Vec::new();
     for (id, response) in survey.responses() {
-        let field = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG);
+        let field = response.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == wire::CLIENT_METRICS_TAG);
         let Some(pushed) = field.and_then(|(_, json)| serde_json::from_slice::<Pushed>(json).ok()) else {
             context.missing(format!("The client metrics of broker {id}: its version does not report them."));
             continue;

@@ -2,19 +2,17 @@
 //! object under the same tag: the `series` that contain every word of the filter, and `is_complete`.
 
 use serde_json::json;
-use wire::{DescribeActivityRequest, UnknownTags};
+use wire::{CLIENT_METRICS_TAG, DescribeActivityRequest, UnknownTags};
 
 use super::page::Selection;
 use crate::node::Node;
 
-/// The console's `clients/metrics.rs` has the same number.
-const TAG: u32 = 10_050;
 /// No further series is added to a response of this size.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
 const MAX_FILTER_WORDS: usize = 16;
 
 pub(super) fn is_requested(request: &DescribeActivityRequest) -> bool {
-    request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == TAG)
+    request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == CLIENT_METRICS_TAG)
 }
 
 pub(super) fn tags(node: &Node, request: &DescribeActivityRequest) -> UnknownTags {
@@ -44,6 +42,6 @@ pub(super) fn tags(node: &Node, request: &DescribeActivityRequest) -> UnknownTag
         }
     }
     let mut tags = UnknownTags::default();
-    tags.push(TAG, format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(",")).into());
+    tags.push(CLIENT_METRICS_TAG, format!(r#"{{"is_complete":{is_complete},"series":[{}]}}"#, rows.join(",")).into());
     tags
 }
