@@ -13,8 +13,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let sections = parse(include_str!("schema/protocol.txt"))?;
     let mut messages: Vec<Message> = sections.into_iter().flat_map(|section| section.messages).collect();
     let mut source = emit_messages(&messages, &target)?;
-    // `ApiKey` gets no new variants: see src/unregister_controller.rs.
-    messages.retain(|message| !message.name.starts_with("UnregisterController"));
+    // `ApiKey` gets no new variants: see src/newer_apis.rs.
+    messages.retain(|message| !matches!(message.number, Some(93 | 94)));
     source += &emit_apis(&messages, &target)?;
     let directory = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     std::fs::write(PathBuf::from(directory).join("messages.rs"), source)?;

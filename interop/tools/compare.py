@@ -394,14 +394,12 @@ def cluster(it):
     it.same("kafka-features", "upgrade", "--feature", "nonsense")
     it.same("kafka-features", "disable")
     it.same("kafka-cluster", "cluster-id")
-    # Vltava's client has no usable version of this API.
-    unusable = [r"(?<=\(93\): 0).*"]
-    it.same("kafka-cluster", "api-versions", hide=unusable)
+    it.same("kafka-cluster", "api-versions")
     it.same("kafka-cluster", "unregister-controller", "--id", "99")
     it.same("kafka-metadata-quorum", "remove-controller", "-i", "99", "-d", "JEXY6aqzQY-32P5TStzaFg", "--unregister", "--dry-run")
     it.same("kafka-cluster", "list-endpoints")
     it.same("kafka-cluster", "list-endpoints", "--include-fenced-brokers")
-    it.same("kafka-broker-api-versions", hide=unusable)
+    it.same("kafka-broker-api-versions")
     it.same("kafka-transactions", "list", sort=True)
     it.same("kafka-transactions", "describe-producers", "--topic", f"read-{RUN}", "--partition", "0")
     it.same("kafka-transactions", "find-hanging", "--topic", f"read-{RUN}")

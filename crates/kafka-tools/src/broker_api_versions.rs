@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 use clap::Parser;
 use terminal::exit::Failure;
 use vltava_client::{Admin, Node, NodeApiVersions};
-use wire::{ApiKey, Request, UnregisterControllerRequest};
+use wire::ApiKey;
 
 use super::arguments::Bootstrap;
 use super::printed::{Printed, message};
-
-/// An API of Kafka that Vltava does not implement.
-const TOPOLOGY_UPDATE: (i16, &str) = (93, "StreamsGroupTopologyDescriptionUpdate");
 
 /// Show the API versions that each broker supports.
 #[derive(Debug, Parser)]
@@ -51,7 +48,7 @@ fn apis(spoken: &NodeApiVersions) -> String {
     let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
     let mut lines: BTreeMap<i16, String> =
         unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
-    for (api, name) in [TOPOLOGY_UPDATE, (UnregisterControllerRequest::CODE, "UnregisterController")] {
+    for (api, name) in ApiKey::NEWER_CODES.iter().filter_map(|&api| Some((api, ApiKey::request_name(api)?))) {
         lines.insert(api, format!("{name}({api}): UNSUPPORTED"));
     }
     for (&api, versions) in &spoken.versions {
@@ -59,9 +56,7 @@ fn apis(spoken: &NodeApiVersions) -> String {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first} to {last}"),
         };
-        let name = NodeApiVersions::api_name(api)
-            .or((api == TOPOLOGY_UPDATE.0).then_some(TOPOLOGY_UPDATE.1))
-            .unwrap_or("UNKNOWN");
+        let name = NodeApiVersions::api_name(api).unwrap_or("UNKNOWN");
         let line = match (ApiKey::of_request(api), spoken.usable(api)) {
             // The broker does not advertise it to Apache Kafka's tool.
             (Some(key), _) if key.is_vltava_only() => continue,

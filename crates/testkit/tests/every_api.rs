@@ -139,6 +139,7 @@ async fn every_version_of_every_api_is_answered() {
         DescribeProducersRequest,
         UnregisterBrokerRequest,
         UnregisterControllerRequest,
+        StreamsGroupTopologyDescriptionUpdateRequest,
         ListConfigResourcesRequest,
         DescribeTopicPartitionsRequest,
         SaslHandshakeRequest,

@@ -12,6 +12,7 @@ mod encoded;
 mod error;
 pub mod frame;
 mod message;
+mod newer_apis;
 #[cfg(any(test, feature = "arbitrary"))]
 mod probe;
 mod reader;
@@ -21,7 +22,6 @@ mod sampler;
 mod tags;
 #[cfg(test)]
 mod tests;
-mod unregister_controller;
 mod value;
 mod writer;
 

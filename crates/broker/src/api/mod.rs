@@ -5,7 +5,7 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
-//! - `forwarded_either`: the same for two requests that have one `ApiKey`.
+//! - `local_either`, `forwarded_either`: the same for two requests that have one `ApiKey`.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
 
@@ -158,7 +158,7 @@ rows! {
     StreamsGroupDescribe => local(groups::streams_group_describe::handle),
     DescribeShareGroupOffsets => local(share_groups::describe_offsets::handle),
     AlterShareGroupOffsets => local(share_groups::alter_offsets::handle),
-    DeleteShareGroupOffsets => local(share_groups::delete_offsets::handle),
+    DeleteShareGroupOffsets => local_either(share_groups::delete_offsets::handle, groups::streams_topology_update::handle),
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 

@@ -35,6 +35,22 @@ where
     exclusive(context.session.clone(), pipelined(context, body, handler))
 }
 
+/// The same for two requests that have one `ApiKey`. The number in the header selects the handler.
+pub(super) fn local_either<R, F, S, G>(
+    context: Context,
+    body: Reader,
+    first: impl FnOnce(Context, R) -> F + Send + 'static,
+    second: impl FnOnce(Context, S) -> G + Send + 'static,
+) -> Reply
+where
+    R: wire::Request + Send + 'static,
+    F: Future<Output = R::Response> + Send + 'static,
+    S: wire::Request + Send + 'static,
+    G: Future<Output = S::Response> + Send + 'static,
+{
+    if context.api_code() == S::CODE { local(context, body, second) } else { local(context, body, first) }
+}
+
 fn exclusive(session: Arc<Session>, reply: Reply) -> Reply {
     Box::pin(async move {
         let _postponed = session.postpone();

@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use observe::{Counter, Page, Summary};
 use types::ErrorCode;
-use wire::{ApiKey, Message};
+use wire::{ApiKey, Message, UnregisterControllerResponse};
+
+/// The one error that the broker returns and `ErrorCode` lacks.
+const NEWER_ERROR: (i16, &str) =
+    (UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED, "CONTROLLER_ID_NOT_REGISTERED");
 
 /// What is known of a request when it is answered.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +39,7 @@ type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 #[derive(Debug)]
 struct OfApi {
     api: ApiKey,
+    name: &'static str,
     versions: Vec<Counter>,
     /// In the order of the numbers, which begin at −1.
     errors: Vec<Counter>,
@@ -53,27 +58,31 @@ struct OfApi {
 impl Default for Requests {
     fn default() -> Requests {
         // Vltava's own APIs have no slot and no metrics: their keys would make the table a hundred times as long.
-        let highest = ApiKey::ALL.iter().filter(|api| !api.is_vltava_only()).map(|api| api.code()).max().unwrap_or(0);
+        let highest = ApiKey::NEWER_CODES.last().copied().unwrap_or(0);
         Requests((0..=highest).map(|_| OnceLock::new()).collect(), FetchKinds::default())
     }
 }
 
 impl Requests {
-    fn of(&self, api: ApiKey) -> Option<&OfApi> {
-        let slot = self.0.get(usize::try_from(api.code()).ok()?)?;
-        Some(slot.get_or_init(|| Box::new(OfApi::new(api))))
+    fn of(&self, code: i16) -> Option<&OfApi> {
+        let slot = self.0.get(usize::try_from(code).ok()?)?;
+        if let Some(counts) = slot.get() {
+            return Some(counts);
+        }
+        let (api, name) = (ApiKey::of_request(code)?, ApiKey::request_name(code)?);
+        Some(slot.get_or_init(|| Box::new(OfApi { name, ..OfApi::new(api) })))
     }
 
     /// A request was answered.
     #[cfg(test)]
     pub(crate) fn answered(&self, api: ApiKey, answered: &Answered) {
-        self.answered_to(false, api, answered);
+        self.answered_to(false, api.code(), answered);
     }
 
     /// The same for a request of a client or of another node.
-    pub(crate) fn answered_to(&self, is_peer: bool, api: ApiKey, answered: &Answered) {
+    pub(crate) fn answered_to(&self, is_peer: bool, api: i16, answered: &Answered) {
         self.of(api).inspect(|counts| counts.record(answered));
-        if api == ApiKey::Fetch {
+        if api == ApiKey::Fetch.code() {
             self.fetches(is_peer).record(answered);
         }
     }
@@ -83,11 +92,12 @@ impl Requests {
     }
 
     /// Counts what has failed by what the answer says.
-    pub(crate) fn count_errors<M: Message>(&self, api: ApiKey, answer: &M) {
+    pub(crate) fn count_errors<M: Message>(&self, api: i16, answer: &M) {
         let mut is_faulty = false;
         answer.each_error(&mut |code| {
             if let Some(counts) = self.of(api) {
-                counts.errors[place_of(ErrorCode::from_code(code))].add(1);
+                let known = if code == NEWER_ERROR.0 { code } else { ErrorCode::from_code(code).code() };
+                counts.errors[place_of(known)].add(1);
                 is_faulty = true;
             }
         });
@@ -130,7 +140,7 @@ impl Requests {
     /// Prints what is known of each API that was asked for.
     pub(crate) fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {
-            counts.print(counts.api.name(), page);
+            counts.print(counts.name, page);
             counts.print_errors(page);
             if counts.api == ApiKey::Fetch {
                 self.fetches(false).print("FetchConsumer", page);
@@ -140,8 +150,12 @@ impl Requests {
     }
 }
 
-fn place_of(code: ErrorCode) -> usize {
-    usize::try_from(code.code() + 1).unwrap_or(0)
+fn error_names() -> impl Iterator<Item = (i16, &'static str)> {
+    ErrorCode::ALL.iter().map(|code| (code.code(), code.name())).chain([NEWER_ERROR])
+}
+
+fn place_of(code: i16) -> usize {
+    usize::try_from(code + 1).unwrap_or(0)
 }
 
 impl OfApi {
@@ -167,9 +181,10 @@ impl OfApi {
 
     fn new(api: ApiKey) -> OfApi {
         let counters = |count: usize| std::iter::repeat_with(Counter::default).take(count).collect();
-        let codes = ErrorCode::ALL.iter().map(|code| place_of(*code)).max().unwrap_or(0) + 1;
+        let codes = error_names().map(|(code, _)| place_of(code)).max().unwrap_or(0) + 1;
         OfApi {
             api,
+            name: api.name(),
             versions: counters(usize::try_from(*api.versions().end()).unwrap_or(0) + 1),
             errors: counters(codes),
             faulty: Counter::default(),
@@ -211,15 +226,15 @@ impl OfApi {
 
     fn print_errors(&self, page: &mut Page) {
         let mut count = |error: &str, count: u64| {
-            let labels = [("request", self.api.name()), ("error", error)];
+            let labels = [("request", self.name), ("error", error)];
             page.counter("kafka_network_requestmetrics_errors_total", &labels, count);
         };
         let answers: u64 = self.versions.iter().map(Counter::value).sum();
         count(ErrorCode::None.name(), answers.saturating_sub(self.faulty.value()));
-        for code in ErrorCode::ALL {
-            match self.errors[place_of(*code)].value() {
+        for (code, name) in error_names() {
+            match self.errors[place_of(code)].value() {
                 0 => {}
-                errors => count(code.name(), errors),
+                errors => count(name, errors),
             }
         }
     }
@@ -278,6 +293,15 @@ mod tests {
     }
 
     #[test]
+    fn newer_api_is_counted_under_its_own_name() {
+        let requests = Requests::default();
+        requests.count_errors(94, &UnregisterControllerResponse { error_code: 136, ..Default::default() });
+        let page = printed(requests);
+        let line = r#"errors_total{request="UnregisterController",error="CONTROLLER_ID_NOT_REGISTERED"} 1"#;
+        assert!(page.contains(line) && !page.contains("UnregisterBroker"), "{page}");
+    }
+
+    #[test]
     fn errors_are_counted_by_code_and_the_others_are_none() {
         let requests = Requests::default();
         let answered = Answered { version: 11, bytes: 1, took: Duration::ZERO, worked: None, pause: Duration::ZERO };
@@ -286,7 +310,7 @@ mod tests {
                 codes.iter().map(|&error_code| fetch_response::Partition { error_code, ..Default::default() });
             let topic = fetch_response::Response { partitions: partitions.collect(), ..Default::default() };
             let answer = FetchResponse { responses: vec![topic], ..Default::default() };
-            requests.count_errors(ApiKey::Fetch, &answer);
+            requests.count_errors(ApiKey::Fetch.code(), &answer);
             requests.answered(ApiKey::Fetch, &answered);
         }
         let page = printed(requests);

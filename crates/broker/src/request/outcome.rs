@@ -49,6 +49,8 @@ pub(crate) struct Finish {
     node: NodeRef,
     session: Arc<Session>,
     api: ApiKey,
+    /// The number in the request header, under which the request is counted.
+    api_code: i16,
     version: i16,
     correlation_id: i32,
     bytes: usize,
@@ -115,7 +117,7 @@ impl Finish {
             response.set_throttle_time_ms(pause.as_millis() as i32);
         }
         if self.is_counted() {
-            self.node.metrics.requests.count_errors(self.api, &response);
+            self.node.metrics.requests.count_errors(self.api_code, &response);
         }
         match wire::frame::response_frame_within(self.longest, self.correlation_id, self.api, version, &response) {
             Ok(encoded) => {
@@ -144,7 +146,7 @@ impl Finish {
         }
         let took = self.node.clock.monotonic().saturating_sub(self.started);
         let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
-        self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);
+        self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api_code, &answered);
     }
 }
 
@@ -162,6 +164,7 @@ impl Context {
             node: self.node.share(),
             session: self.session.clone(),
             api: self.api,
+            api_code: self.api_code(),
             version: self.version(),
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,

@@ -151,14 +151,15 @@ pub const ROWS: &[Row] = &[
     }),
     row!("requests of every API and every version that end anywhere", "closed", async |it: &Stage| {
         let mut seen = BTreeSet::new();
-        for &api in ApiKey::ALL {
-            let name = format!("{}Request", api.name());
+        for key in ApiKey::ALL.iter().map(|api| api.code()).chain(ApiKey::NEWER_CODES.iter().copied()) {
+            let api = ApiKey::of_request(key).expect("a known key");
+            let name = format!("{}Request", ApiKey::request_name(key).expect("a name"));
             let probe = probes::ALL.iter().find(|probe| probe.name == name).expect("every request has one");
             for version in api.stable_versions() {
                 let body = (probe.default)(version).expect("it fits the version");
                 let tagged: &[u8] = if api.request_header_version(version) > 1 { &[0] } else { &[] };
                 for end in 0..body.len() {
-                    let cut = frame(api.code(), version, &[&[0xff, 0xff], tagged, &body[..end]].concat());
+                    let cut = frame(key, version, &[&[0xff, 0xff], tagged, &body[..end]].concat());
                     seen.insert(it.send(&cut).await);
                 }
             }

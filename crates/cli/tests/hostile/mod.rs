@@ -17,6 +17,7 @@ mod groups;
 mod leaders;
 mod logins;
 mod mock_leader;
+mod newer_apis;
 mod packed;
 mod peers;
 mod quorum;
@@ -46,7 +47,7 @@ const TABLE: &[&[Row]] = &[
 ];
 /// These need certificates, tokens, files and listeners that the test has made, or depend on the state of a new node.
 const OWN: &[&[Row]] =
-    &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS, share_groups::ROWS];
+    &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS, share_groups::ROWS, newer_apis::ROWS];
 /// The short form omits these large rows. Other rows have compression bombs and long arrays too, and the test `memory`
 /// creates partitions and transactional ids up to their limits.
 const LARGE: &[&str] = &[

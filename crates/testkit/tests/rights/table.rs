@@ -352,6 +352,13 @@ rows! {
     UnregisterBroker (cluster::unregister_broker) {
         Alter Cluster => Refused(1, ClusterAuthorizationFailed),
     }
+    // These two have no `ApiKey` of their own.
+    UnregisterBroker (cluster::unregister_controller) {
+        Alter Cluster => Refused(1, ClusterAuthorizationFailed),
+    }
+    DeleteShareGroupOffsets (groups::streams_topology_update) {
+        Read Group => Refused(1, GroupAuthorizationFailed),
+    }
 
     DescribeAcls (access::describe_acls) {
         Describe Cluster => Refused(1, ClusterAuthorizationFailed),

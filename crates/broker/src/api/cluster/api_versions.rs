@@ -8,7 +8,7 @@
 
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
-use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, Request, UnregisterControllerRequest};
+use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::{ROWS, telemetry};
 use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
@@ -46,7 +46,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))
-            .chain([range_of::<UnregisterControllerRequest>()])
+            .chain(ApiKey::NEWER_CODES.iter().filter_map(|&code| newer_range(&context, code)))
             .collect(),
         supported_features: supported
             .filter(|feature| version >= 4 || feature.minimum > 0)
@@ -86,9 +86,11 @@ fn range(api: ApiKey, versions: std::ops::RangeInclusive<i16>) -> Range {
     Range { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end(), ..Range::default() }
 }
 
-/// The range of a request that has no row of its own.
-fn range_of<R: Request>() -> Range {
-    Range { api_key: R::CODE, ..range(R::API, R::VERSIONS) }
+/// The range of a request that has no row of its own, if this listener serves it.
+fn newer_range(context: &Context, api_key: i16) -> Option<Range> {
+    let row = crate::api::row(ApiKey::of_request(api_key)?)?;
+    let is_served = row.is_served_on(context.session.is_for_controllers());
+    is_served.then(|| Range { api_key, ..range(row.api, row.advertised()) })
 }
 
 fn check_destination(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {

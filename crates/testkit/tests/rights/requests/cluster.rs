@@ -80,6 +80,10 @@ pub fn unregister_broker(_: &Things) -> Question {
     in_version(0, UnregisterBrokerRequest { broker_id: 99, ..Default::default() })
 }
 
+pub fn unregister_controller(_: &Things) -> Question {
+    in_version(0, wire::UnregisterControllerRequest { controller_id: 99, ..Default::default() })
+}
+
 pub fn add_voter(_: &Things) -> Question {
     in_version(0, wire::AddRaftVoterRequest { voter_id: 99, timeout_ms: 1_000, ..Default::default() })
 }

@@ -132,6 +132,11 @@ pub fn streams_describe(it: &Things) -> Question {
     in_version(0, StreamsGroupDescribeRequest { group_ids: vec![it.group.clone()], ..Default::default() })
 }
 
+pub fn streams_topology_update(it: &Things) -> Question {
+    let (group_id, member_id) = (it.group.clone(), STRANGER);
+    in_version(0, wire::StreamsGroupTopologyDescriptionUpdateRequest { group_id, member_id, ..Default::default() })
+}
+
 pub fn list(_: &Things) -> Question {
     in_version(4, ListGroupsRequest::default())
 }
