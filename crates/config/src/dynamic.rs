@@ -256,7 +256,7 @@ mod tests {
         for (scope, name, asking, harmless) in [
             (Scope::Topic, "preallocate", "true", "false"),
             (Scope::Broker, "listener.name.a.sasl.kerberos.service.name", "kafka", ""),
-            (Scope::Group, "streams.rack.aware.assignment.tags", "zone", ""),
+            (Scope::Group, "streams.num.warmup.replicas", "5", "2"),
         ] {
             assert!(matches!(check_supported(scope, name, asking), Err(ConfigError::Unsupported { .. })), "{name}");
             assert_eq!(check_supported(scope, name, harmless), Ok(()), "{name}");

@@ -71,9 +71,10 @@ pub(crate) const KEYS: &[Key] = rows! { Group;
     "streams.task.offset.interval.ms" Int = Is("60000"), AtLeast(1), Internal, PerResource, TASK_PLACEMENT,
         from [same("group.streams.task.offset.interval.ms")];
         "How often members report the offsets of warm-up tasks, in milliseconds."
-    "streams.rack.aware.assignment.tags" List = Is(""), Any, Low, PerResource, TASK_PLACEMENT,
+    "streams.rack.aware.assignment.tags" List = Is(""), Any, Low, PerResource, Yes,
         from [same("group.streams.rack.aware.assignment.tags")];
-        "The client tags over which standby tasks are spread."
+        "The client tags that members should have. A member that lacks one gets the status MISSING_CLIENT_TAGS. \
+         As in Kafka, the `sticky` assignor ignores the tags."
     "streams.assignor.name" Str = Null, OneOf(&["sticky"]), Medium, PerResource, Yes;
         "The task assignor of the streams group."
     "errors.deadletterqueue.topic.name" Str = Is(""), Any, Medium, PerResource, Yes;

@@ -12,7 +12,7 @@ pub(crate) const PLAIN_OFFSETS: Acted = NotYet("offsets are written without comp
 pub(crate) const PLAIN_SHARE_STATE: Acted = NotYet("share group state is written without compression");
 pub(crate) const BUILT_IN_ASSIGNOR: Acted =
     NotYet("share groups always use the `simple` assignor, and streams groups `sticky`");
-pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks and no rack-aware assignment");
+pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks");
 
 pub(crate) const REMOTE_CACHE: Acted = Inert("remote indexes are cached in memory, within `vltava.store.cache.bytes`");
 pub(crate) const REMOTE_WAIT: Acted = Inert("a fetch waits for its own `fetch.max.wait.ms`, and the download continues");

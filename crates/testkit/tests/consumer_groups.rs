@@ -102,3 +102,32 @@ async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
     assert_eq!((group.assignor_name.as_deref(), group.topology_description_status), (Some("sticky"), 1));
     assert_eq!(client.ask(1, &joins(&["t"])).await.error_code, ErrorCode::GroupIdNotFound.code());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_member_without_the_rack_tags_gets_a_status() {
+    use wire::incremental_alter_configs_request::{Config, Resource};
+    use wire::streams_group_heartbeat_request::{ClientTag, Subtopology, Topology};
+    let (_broker, mut client) = broker_with_topic().await;
+    let (name, value) = ("streams.rack.aware.assignment.tags".into(), Some("zone, host".into()));
+    let configs = vec![Config { name, value, ..Default::default() }];
+    let resources = vec![Resource { resource_type: 32, resource_name: "g".into(), configs, ..Default::default() }];
+    let altered = client.ask(1, &wire::IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
+    assert_eq!(altered.responses[0].error_code, 0);
+    for (version, keys, is_reported) in [(0, "zone", false), (1, "zone", true), (1, "host zone", false)] {
+        let part = Subtopology { subtopology_id: "0".into(), source_topics: vec!["t".into()], ..Default::default() };
+        let join = wire::StreamsGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            topology: Some(Topology { subtopologies: vec![part], ..Default::default() }),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            client_tags: Some(keys.split(' ').map(|key| ClientTag { key: key.into(), ..Default::default() }).collect()),
+            ..Default::default()
+        };
+        let statuses = client.ask(version, &join).await.status.expect("statuses");
+        let status = statuses.iter().find(|it| it.status_code == 6);
+        assert_eq!(status.map(|it| it.status_detail.contains("[host]")), is_reported.then_some(true), "{statuses:?}");
+    }
+}

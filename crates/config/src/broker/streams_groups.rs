@@ -37,8 +37,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The maximum number of warm-up tasks in a streams group."
     "group.streams.task.offset.interval.ms" Int = Is("60000"), AtLeast(1), Internal, ReadOnly, TASK_PLACEMENT;
         "How often members report the offsets of warm-up tasks, in milliseconds."
-    "group.streams.rack.aware.assignment.tags" List = Is(""), Any, Low, ReadOnly, TASK_PLACEMENT;
-        "The client tags over which standby tasks are spread."
+    "group.streams.rack.aware.assignment.tags" List = Is(""), Any, Low, ReadOnly, Yes;
+        "The client tags that members should have. A member that lacks one gets the status MISSING_CLIENT_TAGS. \
+         As in Kafka, the `sticky` assignor ignores the tags."
     "group.streams.max.warmup.replicas" Int = Is("20"), AtLeast(0), Internal, ReadOnly, TASK_PLACEMENT;
         "The maximum number of warm-up tasks that can be configured for a streams group."
     "group.streams.min.task.offset.interval.ms" Int = Is("15000"), AtLeast(1), Internal, ReadOnly, TASK_PLACEMENT;

@@ -102,6 +102,11 @@ pub struct StreamsGroup {
 }
 
 impl StreamsGroup {
+    /// The keys of a member's client tags.
+    pub fn client_tag_keys(&self, member_id: &str) -> Option<Vec<Str>> {
+        Some(self.members.get(member_id)?.metadata.client_tags.iter().map(|tag| tag.key.clone()).collect())
+    }
+
     /// The group's state.
     pub fn state(&self) -> StreamsGroupState {
         if self.is_empty() {

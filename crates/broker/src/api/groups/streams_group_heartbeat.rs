@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use groups::{Answer, Command, StreamsHeartbeat, StreamsHeartbeatAnswer, StreamsStatus, Task, TaskSets};
+use metadata::ConfigResource;
 use records::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
 use security::{Operation, Resource};
 use streams_plan::InternalTopic;
-use types::{ErrorCode, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::create_topics_request::{Config, Topic};
 use wire::streams_group_heartbeat_request::Topology;
 use wire::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_heartbeat_response as response};
@@ -37,7 +38,11 @@ const MAX_REPORTED_TASKS: usize = 50_000;
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
+/// A status that clients know from version 1 on.
+const MISSING_CLIENT_TAGS: i8 = 6;
+
 pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
+    let group_id = request.group_id.clone();
     let mut answer = match check(&context, &request) {
         Ok(()) => submit(&context, request).await,
         Err((error, message)) => failed(error, message),
@@ -47,7 +52,35 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatReque
         missing.for_each(|(_, detail)| *detail = format!("{detail} {failure}"));
         answer.heartbeat_interval_ms = answer.heartbeat_interval_ms.max(CREATE_RETRY_MS);
     }
-    to_response(answer)
+    let mut response = to_response(answer);
+    if context.version() >= 1 && response.error_code == 0 && response.member_epoch >= 0 {
+        let status = missing_tags(&context, &group_id, &response.member_id);
+        response.status.get_or_insert_default().extend(status);
+    }
+    response
+}
+
+/// The status for a member that lacks some of `streams.rack.aware.assignment.tags`.
+fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<response::Status> {
+    let (node, image) = (&context.node, context.node.cluster.image());
+    let own = image.configs_of(&ConfigResource::group(group_id.clone()));
+    let mut tags: BTreeSet<&str> = match own.and_then(|it| it.get("streams.rack.aware.assignment.tags")) {
+        Some(list) => list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect(),
+        None => node.settings.get_list("group.streams.rack.aware.assignment.tags").iter().map(String::as_str).collect(),
+    };
+    if tags.is_empty() {
+        return None;
+    }
+    let (groups, partitions) = (&node.broker().groups, image.topic(CONSUMER_OFFSETS)?.partitions.len());
+    for key in groups.look_at(group_id, partitions, |it, _| it.streams_group(group_id)?.client_tag_keys(member_id))? {
+        tags.remove(key.as_str());
+    }
+    let list = Vec::from_iter(tags).join(", ");
+    (!list.is_empty()).then(|| response::Status {
+        status_code: MISSING_CLIENT_TAGS,
+        status_detail: format!("The member lacks the client tags [{list}]. Set client.tag.<key> for each.").into(),
+        ..Default::default()
+    })
 }
 
 fn failed(error: ErrorCode, message: Option<&'static str>) -> StreamsHeartbeatAnswer {
