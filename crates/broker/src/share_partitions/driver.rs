@@ -11,7 +11,7 @@ use observe::Seldom;
 use shares::StateBatch;
 use shares::coordinator::{LogEpoch, ShareState};
 use shares::partition::{SharePartition, StateWrite};
-use types::{ErrorCode, Offset};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
 use super::led::{LEASE, LedPartition};
 use super::truncation;
@@ -116,7 +116,7 @@ impl LedPartition {
                     self.progress.set((self.change(|machine, _| machine.complete_write()).unwrap_or(0), None));
                 }
                 Job::Read(number) => {
-                    let stored = Box::pin(self.read()).await?;
+                    let stored = Box::pin(self.read(self.leader_epoch)).await?;
                     if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
                         return Err(ErrorCode::NotLeaderOrFollower);
                     }
@@ -150,14 +150,27 @@ impl LedPartition {
     /// Returns the state epoch, and the start and the end of the stored offsets.
     async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
         let (began, read) = (tasks::now(), self.state.lock().reads_requested);
-        let mut stored = self.read().await?;
+        let unclean = self.unclean_elections().await;
+        let has_backoff = self.state.lock().config.options.backoff_ms > 0;
+        let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
+        // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
+        let superseded = predecessor.filter(|epoch| *epoch < unclean[1]);
+        if let Some(epoch) = superseded {
+            // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
+            let mut stored = self.read(epoch).await?;
+            if stored.log_epoch.replace(LogEpoch::Reset(epoch)).is_none() {
+                self.follow_truncation(&mut stored, unclean).await?;
+            }
+        }
+        let mut stored = self.read(self.leader_epoch).await?;
         let is_new = stored.start_offset < 0;
         if is_new {
             stored.start_offset = self.initial_offset().await?;
         } else if self.leader_epoch > 0 {
+            stored.log_epoch = stored.log_epoch.or(superseded.map(LogEpoch::Reset));
             tasks::sleep(LEASE).await;
         }
-        let is_truncated = self.follow_truncation(&mut stored).await?;
+        let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
         let (start_offset, end) = (stored.start_offset, end_of(stored.start_offset, &stored.batches));
         let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
         // A first start offset is stored before any delivery: another leader would choose a later one.
@@ -171,16 +184,42 @@ impl LedPartition {
         state.config.refresh(&self.shares.parts, &self.key.group);
         state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
         state.reads_done = read;
-        self.change_locked(&mut state, |_, _| ());
+        self.change_locked(&mut state, |machine, now| {
+            // The same leader unloads a share partition only after its back-offs.
+            if predecessor.is_some() {
+                machine.restart_backoffs(now);
+            }
+        });
         self.waiters.wake();
         self.shares.metrics.count_load(tasks::now() - began);
         Ok((stored.state_epoch, start_offset, end))
     }
 
+    /// Waits for the image of this leader's election, which is published after the partition has acted on it.
+    async fn unclean_elections(&self) -> [LeaderEpoch; 2] {
+        let (cluster, key) = (&self.shares.parts.cluster, &self.key);
+        let is_published = |image: &metadata::ClusterImage| {
+            let partition = image.topic_by_id(key.topic_id).and_then(|topic| topic.partitions.get(&key.partition));
+            partition.is_some_and(|it| it.leader_epoch >= self.leader_epoch)
+        };
+        cluster.wait_for(is_published).await;
+        cluster.image().unclean_elections(key.topic_id, key.partition)
+    }
+
+    /// The leader epoch of the stored state, if that has a start offset and comes from an earlier leader.
+    async fn predecessor(&self) -> Result<Option<LeaderEpoch>, ErrorCode> {
+        loop {
+            match self.shares.parts.persister.summary(&self.key).await {
+                Ok(it) => return Ok(Some(it.leader_epoch).filter(|&old| it.start_offset >= 0 && old < self.leader_epoch)),
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
     /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
-    async fn follow_truncation(&self, stored: &mut ShareState) -> Result<bool, ErrorCode> {
+    async fn follow_truncation(&self, stored: &mut ShareState, unclean: [LeaderEpoch; 2]) -> Result<bool, ErrorCode> {
         let from = end_of(stored.start_offset, &stored.batches);
-        let to = truncation::common_end(&self.partition, stored.log_epoch, from)?;
+        let to = truncation::common_end(&self.partition, stored.log_epoch, from, unclean)?;
         if from <= to {
             return Ok(false);
         }
@@ -213,9 +252,9 @@ impl LedPartition {
         Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
     }
 
-    async fn read(&self) -> Result<ShareState, ErrorCode> {
+    async fn read(&self, leader_epoch: LeaderEpoch) -> Result<ShareState, ErrorCode> {
         loop {
-            match self.shares.parts.persister.read(&self.key, self.leader_epoch).await {
+            match self.shares.parts.persister.read(&self.key, leader_epoch).await {
                 Ok(stored) => return Ok(stored),
                 Err(code) => self.before_retry(code).await?,
             }

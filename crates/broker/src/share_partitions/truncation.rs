@@ -29,28 +29,47 @@ pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoc
 }
 
 /// The offset from which this log may differ from the one that a state describes. The state ends before `end`.
-pub(super) fn common_end(partition: &Partition, known: Option<LogEpoch>, end: Offset) -> Result<Offset, ErrorCode> {
+/// `unclean` has the epochs of the last two unclean elections.
+pub(super) fn common_end(
+    partition: &Partition,
+    known: Option<LogEpoch>,
+    end: Offset,
+    unclean: [LeaderEpoch; 2],
+) -> Result<Offset, ErrorCode> {
     let Some(known) = known else { return Ok(partition.log_end()) };
-    let common = match (common_by_epochs(&epochs_of(partition)?, known), known) {
-        (Some(common), _) => common,
+    let (epochs, end_here) = (epochs_of(partition)?, end.min(partition.log_end()));
+    let common = match (known, common_by_epochs(&epochs, known)) {
+        (_, Some(common)) => common,
+        (LogEpoch::Reset(epoch), None) => common_by_elections(&epochs, epoch, end_here, unclean),
         // A replica that was copied after compaction lacks the epochs whose records were all removed.
-        (None, LogEpoch::Record { start_offset, .. })
+        (LogEpoch::Record { epoch, start_offset, .. }, None)
             if first_batch_offset(partition, start_offset).is_some_and(|first| first >= end) =>
         {
-            start_offset
+            common_by_elections(&epochs, epoch, start_offset, unclean)
         }
         // The logs can differ anywhere.
-        (None, _) => 0,
+        _ => 0,
     };
     Ok(common.min(partition.log_end()).max(partition.log_start()))
+}
+
+fn end_of_epoch(epochs: &[EpochStart], epoch: LeaderEpoch) -> Offset {
+    epochs.iter().find(|it| it.epoch > epoch).map_or(Offset::MAX, |it| it.start_offset)
+}
+
+/// How far, up to `end`, the leader of `epoch` had this log's committed records. It lacked those of later epochs. It
+/// lacked older ones only if one unclean election has truncated them and another has brought them back.
+fn common_by_elections(epochs: &[EpochStart], epoch: LeaderEpoch, end: Offset, unclean: [LeaderEpoch; 2]) -> Offset {
+    let common = end_of_epoch(epochs, epoch).min(end);
+    if unclean[0] > epoch_at(epochs, common - 1) && unclean[1] > epoch { 0 } else { common }
 }
 
 /// Two logs with the same epoch are equal until it ends in one of them. `None` if this log has no known epoch.
 fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
     let has = |epoch: LeaderEpoch| epochs.iter().any(|it| it.epoch == epoch);
-    let end = |epoch: LeaderEpoch| epochs.iter().find(|it| it.epoch > epoch).map_or(Offset::MAX, |it| it.start_offset);
+    let end = |epoch: LeaderEpoch| end_of_epoch(epochs, epoch);
     match known {
-        LogEpoch::Reset(epoch) => Some(end(epoch)),
+        LogEpoch::Reset(epoch) => has(epoch).then(|| end(epoch)),
         LogEpoch::Record { epoch, .. } if has(epoch) => Some(end(epoch)),
         LogEpoch::Record { start_offset, previous, .. } => has(previous).then(|| end(previous).min(start_offset)),
     }
@@ -81,6 +100,32 @@ mod tests {
             log.iter().zip(0..).map(|(&epoch, start_offset)| EpochStart { epoch, start_offset }).collect();
         epochs.dedup_by_key(|it| it.epoch);
         epochs
+    }
+
+    #[test]
+    fn leader_epoch_alone_skips_no_record_and_repeats_none_after_clean_elections() {
+        for seed in 0..500 {
+            let random = Random::seeded(seed);
+            let below = |limit: usize| random.next_u64() as usize % limit;
+            let (mut logs, mut unclean): (Vec<Vec<LeaderEpoch>>, _) = (vec![vec![0; 6]], [NO_EPOCH; 2]);
+            for epoch in 1..8 {
+                let mut log = logs[logs.len() - 1].clone();
+                if below(3) == 0 {
+                    (log, unclean) = (logs[below(logs.len())].clone(), [unclean[1], epoch]);
+                    log.truncate(log.len().saturating_sub(below(4)));
+                }
+                log.resize(log.len() + below(3), epoch);
+                for (old, writer) in logs.iter().zip(0..) {
+                    let (epochs, end) = (starts(&log), old.len().min(log.len()) as Offset);
+                    let equal = old.iter().zip(&log).take_while(|(a, b)| a == b).count() as Offset;
+                    let common = common_by_epochs(&epochs, LogEpoch::Reset(writer))
+                        .map_or_else(|| common_by_elections(&epochs, writer, end, unclean), |it| it.min(end));
+                    let may_repeat = unclean[0] > NO_EPOCH && unclean[1] > writer;
+                    assert!(common == equal || (common == 0 && may_repeat), "seed {seed}: {old:?} {log:?}");
+                }
+                logs.push(log);
+            }
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod detection;
 mod fetch_pause;
 mod fetch_state;
 mod share_consumers;
+mod share_elections;
 mod share_state;
 
 use std::path::Path;

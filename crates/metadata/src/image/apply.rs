@@ -183,6 +183,9 @@ impl ClusterImage {
             self.collision_names.remove(&(unified, topic.name.clone()));
         }
         self.partition_count -= topic.partitions.len();
+        for &number in topic.partitions.keys() {
+            self.unclean_elections.remove(&(id, number));
+        }
         let resource = ConfigResource::topic(&topic.name);
         let gone = self.configs.remove(&resource);
         self.count_entry(None, gone.map(|configs| size::of_configs(&resource, &configs)));
@@ -195,6 +198,7 @@ impl ClusterImage {
         if Arc::make_mut(topic).partitions.insert(record.partition_id, partition).is_none() {
             self.partition_count += 1;
         }
+        self.read_unclean_elections(record);
         Ok(())
     }
 
@@ -204,7 +208,9 @@ impl ClusterImage {
         let Some(partition) = topic.partitions.get_mut(&record.partition_id) else {
             return Err(InvalidRecord::UnknownPartition(topic.name.clone(), record.partition_id));
         };
-        *partition = Arc::new(partition.changed(record));
+        let new = Arc::new(partition.changed(record));
+        let old = std::mem::replace(partition, new.clone());
+        self.note_election(record.topic_id, record.partition_id, &old, &new);
         Ok(())
     }
 

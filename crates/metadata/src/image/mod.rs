@@ -16,12 +16,13 @@ pub mod quota;
 pub(crate) mod size;
 mod snapshot;
 mod topic;
+mod unclean;
 
 use std::sync::Arc;
 
 use machine::SharedMap;
 use records::AccessControlEntryRecord;
-use types::{NodeId, Str, Uuid};
+use types::{LeaderEpoch, NodeId, Str, Uuid};
 
 pub use apply::InvalidRecord;
 pub use changes::{Changes, TopicChange, TopicEvent};
@@ -46,6 +47,7 @@ pub struct ClusterImage {
     /// Names with '.' or '_', each behind itself with every '.' made '_': such names must not meet.
     collision_names: SharedMap<(Str, Str), ()>,
     partition_count: usize,
+    unclean_elections: SharedMap<(Uuid, i32), [LeaderEpoch; 2]>,
     configs: SharedMap<ConfigResource, Arc<Configs>>,
     client_quotas: SharedMap<QuotaEntity, Arc<std::collections::BTreeMap<Str, f64>>>,
     next_producer_id: Option<i64>,

@@ -48,6 +48,7 @@ impl ClusterImage {
             let created = TopicRecord { name: topic.name.clone(), topic_id: topic.id, ..Default::default() };
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(move |(number, partition)| partition.to_record(topic.id, *number, version));
+            let partitions = partitions.map(move |record| self.with_unclean_elections(record));
             std::iter::once(MetadataRecord::Topic(created)).chain(partitions.map(MetadataRecord::Partition))
         })
     }

@@ -177,6 +177,12 @@ impl SharePartition {
         partition
     }
 
+    /// Starts the back-off of every released record again. A new leader does not know how long they have waited.
+    pub fn restart_backoffs(&mut self, now: Now) {
+        let is_released = |range: &Range| range.state == State::Available && range.count > 0;
+        self.ranges.change_all(|range| is_released(range).then(|| self.options.released(now, range.count)));
+    }
+
     /// Applies changed settings, also to the records that wait for a delivery. Pending dead letters remain.
     pub fn configure(&mut self, now: Now, options: Options) {
         (self.options, self.delay) = (options, Delay::default());

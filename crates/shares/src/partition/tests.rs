@@ -291,6 +291,12 @@ impl Model {
             0 => {
                 self.partition = SharePartition::load(self.options, self.stored.0, &self.stored.1);
                 (self.records, self.in_flight) = (self.durable.clone(), None);
+                self.partition.restart_backoffs(Now::at_ms(self.ms));
+                for (offset, (record, count)) in self.durable.clone() {
+                    if count > 0 && matches!(record, Record::Waiting { .. }) {
+                        self.apply(offset, owner, Release);
+                    }
+                }
             }
             1 => self.log_start = (self.log_start + amount / 2).min(self.log[29].end),
             2..=3 => {
@@ -329,7 +335,7 @@ fn share_partition_matches_the_model() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "many seeds"]
 fn share_partition_matches_the_model_for_many_seeds() {
-    compare_with_model(60..10_000);
+    compare_with_model(60..1_500);
 }

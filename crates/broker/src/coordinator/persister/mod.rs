@@ -71,6 +71,11 @@ impl Persister {
         self.call_until(key, &operation, tasks::now() + TIMEOUT, &|| true).await.map(drop)
     }
 
+    /// Reads the state without its batches, and fences no leader.
+    pub(crate) async fn summary(&self, key: &ShareKey) -> StateResult {
+        self.call_until(key, &Operation::Summary, tasks::now() + TIMEOUT, &|| true).await
+    }
+
     /// Reads states without their batches, in the order of the keys.
     pub(crate) async fn summaries(&self, keys: Vec<ShareKey>) -> Vec<StateResult> {
         let operations: Vec<_> = keys.into_iter().map(|key| (key, Operation::Summary)).collect();

@@ -16,19 +16,19 @@ use crate::simulation::script::Cut;
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
 
-type Configs = &'static [(&'static str, &'static str)];
+pub(super) type Configs = &'static [(&'static str, &'static str)];
 
-const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+pub(super) const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
 const TO_DEAD_LETTERS: (&str, &str) = ("errors.deadletterqueue.topic.name", DEAD_LETTERS);
 const COPY: (&str, &str) = ("errors.deadletterqueue.copy.record.enable", "true");
 const TOPIC_RESOURCE: i8 = 2;
 
 /// A cluster whose topic has the records `a` and `b`, and a share group that has not fetched yet.
-fn queue(settings: Configs, group: Configs) -> World {
+pub(super) fn queue(settings: Configs, group: Configs) -> World {
     queue_in(cluster(&Shape { settings: settings.to_vec(), ..shape(2) }, &[A, B, C], &[]), group)
 }
 
-fn queue_in(mut world: World, group: Configs) -> World {
+pub(super) fn queue_in(mut world: World, group: Configs) -> World {
     world.set_configs(GROUP_RESOURCE, GROUP, group);
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
@@ -56,7 +56,7 @@ impl World {
         letters.into_iter().map(line).collect()
     }
 
-    fn reset_share_offset(&mut self, start_offset: Offset) {
+    pub(super) fn reset_share_offset(&mut self, start_offset: Offset) {
         let partitions = vec![reset::Partition { start_offset, ..Default::default() }];
         let topics = vec![reset::Topic { topic_name: TOPIC.into(), partitions, ..Default::default() }];
         let request = AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics, ..Default::default() };
@@ -70,7 +70,7 @@ impl World {
     }
 
     /// Stops one broker, and elects another, whose log differs from this offset on.
-    fn elect_unclean(&mut self, old: NodeId, new: NodeId, common_end: Offset) {
+    pub(super) fn elect_unclean(&mut self, old: NodeId, new: NodeId, common_end: Offset) {
         self.stop(old);
         self.invariants.forget_records(TOPIC, common_end);
         self.restart(new);
@@ -79,12 +79,12 @@ impl World {
         self.await_leader(new);
     }
 
-    fn share_bytes(&self, broker: NodeId) -> usize {
+    pub(super) fn share_bytes(&self, broker: NodeId) -> usize {
         self.machine(broker).node().unwrap().broker().share_partitions.bytes()
     }
 }
 
-struct Member {
+pub(super) struct Member {
     id: &'static str,
     broker: NodeId,
     connection: Option<Connection>,
@@ -95,6 +95,10 @@ struct Member {
 impl Member {
     fn new(id: &'static str, broker: NodeId) -> Member {
         Member { id, broker, connection: None, epoch: 0, max_wait_ms: 0 }
+    }
+
+    pub(super) fn waiting(id: &'static str, broker: NodeId, max_wait_ms: i32) -> Member {
+        Member { max_wait_ms, ..Member::new(id, broker) }
     }
 
     fn send(
@@ -119,7 +123,7 @@ impl Member {
     }
 
     /// The response as text: its errors, then its ranges as `first-last#count`.
-    fn fetch_with(
+    pub(super) fn fetch_with(
         &mut self,
         world: &mut World,
         acknowledged: &[(Offset, AcknowledgeType)],
@@ -133,7 +137,7 @@ impl Member {
         codes.filter(|it| *it != 0).map(|it| code(it).name().to_owned()).chain(ranges).collect::<Vec<_>>().join(" ")
     }
 
-    fn fetch(&mut self, world: &mut World, acknowledged: &[(Offset, AcknowledgeType)]) -> String {
+    pub(super) fn fetch(&mut self, world: &mut World, acknowledged: &[(Offset, AcknowledgeType)]) -> String {
         self.fetch_with(world, acknowledged, |_| {})
     }
 }
@@ -396,44 +400,6 @@ fn open_share_session_follows_an_offset_reset() {
             assert_eq!([member.fetch(world, &[]), member.fetch(world, &[])], ["NOT_LEADER_OR_FOLLOWER", expected]);
             world.write(A, "c");
         }
-    }
-}
-
-#[test]
-fn share_group_delivers_the_offsets_that_an_unclean_leader_reuses() {
-    for (first_accepted, written, expected) in [(0, 1, "2-2#1"), (0, 3, "2-4#1"), (1, 3, "0-0#2 2-4#1")] {
-        let world = &mut queue_in(cluster(&shape(1), &[A, B], &[]), &[EARLIEST]);
-        let [mut one, mut two] = [A, B].map(|broker| Member { max_wait_ms: 3_000, ..Member::new("one", broker) });
-        world.stop(B);
-        (0..2).for_each(|_| world.write(A, "lost"));
-        assert_eq!(one.fetch(world, &[]), "0-3#1");
-        let accepted: Vec<_> = (first_accepted..4).map(|offset| (offset, Accept)).collect();
-        assert_eq!(one.fetch_with(world, &accepted, |it| it.share_session_epoch = -1), "");
-        world.run_for(1_000);
-        world.elect_unclean(A, B, 2);
-        (0..written).for_each(|_| world.write(B, "new"));
-        assert_eq!(two.fetch(world, &[]), expected);
-        assert_eq!(two.fetch_with(world, &[(2, Accept)], |it| it.share_session_epoch = -1), "");
-        world.run_for(1_000);
-        // The first log returns. It has more records of the older epoch, and none of the newer one.
-        world.elect_unclean(B, A, 2);
-        let delivered = Member { max_wait_ms: 3_000, ..Member::new("two", A) }.fetch(world, &[]);
-        assert!(delivered.ends_with("2-3#1"), "{delivered}");
-    }
-}
-
-#[test]
-fn share_offset_reset_does_not_skip_the_records_of_a_later_unclean_leader() {
-    for (start_offset, expected) in [(1, "1-4#1"), (4, "2-4#1")] {
-        let world = &mut queue_in(cluster(&shape(1), &[A, B], &[]), &[EARLIEST]);
-        world.stop(B);
-        (0..2).for_each(|_| world.write(A, "lost"));
-        world.run_for(1_000);
-        world.reset_share_offset(start_offset);
-        world.run_for(1_000);
-        world.elect_unclean(A, B, 2);
-        (0..3).for_each(|_| world.write(B, "new"));
-        assert_eq!(Member { max_wait_ms: 3_000, ..Member::new("one", B) }.fetch(world, &[]), expected);
     }
 }
 
