@@ -7,7 +7,7 @@ use machine::{Ledger, Now, Ticket};
 use types::{ErrorCode, Offset, Uuid};
 
 use super::record::{Snapshot, Value};
-use super::{Operation, ShareKey, ShareState, ShareStateRecord, Soft};
+use super::{Operation, OrderId, ShareKey, ShareState, ShareStateRecord, Soft};
 
 /// The approximate memory of an entry without its group id and batches.
 const ENTRY_BYTES: usize = 256;
@@ -20,6 +20,8 @@ pub(super) type Decision = machine::Decision<ShareStateRecord, Answer>;
 pub enum Command {
     /// An operation on one share partition.
     State(ShareKey, Operation),
+    /// The same for a group coordinator. It fails with FENCED_STATE_EPOCH if a later order has initialized the state.
+    Ordered(ShareKey, Operation, OrderId),
     /// Removes the state of deleted topics.
     TopicsDeleted(BTreeSet<Uuid>),
 }
@@ -93,11 +95,14 @@ impl Ledger for ShareCoordinator {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision {
+        let order = if let Command::Ordered(_, _, id) = &command { Some(*id) } else { None };
         let (records, state) = match command {
-            Command::State(key, operation) => match self.operate(soft, now, &key, operation) {
-                Ok((value, state)) => (Vec::from_iter(value.map(|value| ShareStateRecord { key, value })), state),
-                Err(code) => return Decision::answer(ticket, Answer::State(Err(code))),
-            },
+            Command::State(key, operation) | Command::Ordered(key, operation, _) => {
+                match self.operate(soft, now, &key, operation, order) {
+                    Ok((value, state)) => (Vec::from_iter(value.map(|value| ShareStateRecord { key, value })), state),
+                    Err(code) => return Decision::answer(ticket, Answer::State(Err(code))),
+                }
+            }
             Command::TopicsDeleted(ids) => {
                 (self.tombstones(soft, |key| ids.contains(&key.topic_id)), ShareState::default())
             }

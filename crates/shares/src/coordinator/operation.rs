@@ -4,6 +4,7 @@ use machine::{Now, for_newcomers};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 
 use super::ledger::Entry;
+use super::order::{Fence, OrderId};
 use super::record::{Snapshot, Value, record_bytes};
 use super::{LogEpoch, ShareCoordinator, ShareKey, ShareState, Soft, merge};
 
@@ -35,6 +36,7 @@ impl ShareCoordinator {
         now: Now,
         key: &ShareKey,
         operation: Operation,
+        order: Option<OrderId>,
     ) -> Result<(Option<Value>, ShareState), ErrorCode> {
         if key.partition < 0 || key.group.is_empty() || key.group.len() > i16::MAX as usize {
             return Err(ErrorCode::InvalidRequest);
@@ -43,9 +45,16 @@ impl ShareCoordinator {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
         let entry = self.entries.get(key);
+        if entry.and_then(|it| it.current.fence).zip(order).is_some_and(|(fence, id)| fence.rejects(id, now.wall_ms)) {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
         let value = match operation {
             Operation::Initialize { state_epoch, start_offset } => {
-                initialize(key, entry, soft, now, state_epoch, start_offset)?
+                let mut value = initialize(key, entry, soft, now, state_epoch, start_offset)?;
+                if let (Some(Value::Snapshot { snapshot, .. }), Some(id)) = (&mut value, order) {
+                    snapshot.fence = Some(Fence { id, at_ms: now.wall_ms });
+                }
+                value
             }
             Operation::Read(leader_epoch) => {
                 let entry = led_at(entry, leader_epoch)?;
@@ -133,6 +142,7 @@ fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
 
 fn snapshot(entry: Option<&Entry>, state: ShareState, now: Now) -> Value {
     let epoch = entry.map_or(0, |entry| entry.current.epoch.wrapping_add(1));
-    let snapshot = Snapshot { epoch, created_ms: now.wall_ms, written_ms: now.wall_ms, state };
+    let fence = entry.and_then(|entry| entry.current.fence);
+    let snapshot = Snapshot { epoch, created_ms: now.wall_ms, written_ms: now.wall_ms, state, fence };
     Value::Snapshot { snapshot, replay_from: NO_OFFSET }
 }

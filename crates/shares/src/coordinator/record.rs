@@ -8,13 +8,14 @@ use records::{
 };
 use types::{NO_OFFSET, Offset, TimestampMs};
 
+use super::order::Fence;
 use super::{LogEpoch, ShareKey, ShareState};
 use crate::{decode_batches, encode_batches};
 
 /// The only version of the values.
 const VALUE_VERSION: i16 = 0;
 /// An upper bound for a record and its batch header, without the group id and the state batches.
-const FRAME_BYTES: usize = 192;
+const FRAME_BYTES: usize = 216;
 /// The encoded size of a state batch.
 const BATCH_BYTES: usize = 20;
 /// Vltava's tagged field in a snapshot: an int64.
@@ -50,6 +51,7 @@ pub(super) struct Snapshot {
     pub(super) created_ms: TimestampMs,
     pub(super) written_ms: TimestampMs,
     pub(super) state: ShareState,
+    pub(super) fence: Option<Fence>,
 }
 
 /// An upper bound for the size of a record with this number of state batches.
@@ -71,7 +73,7 @@ impl ShareStateRecord {
             false => encode_key(&ShareSnapshotKey { group_id, topic_id, partition })?,
         };
         let value = match &self.value {
-            Value::Snapshot { snapshot: Snapshot { epoch, created_ms, written_ms, state }, replay_from } => {
+            Value::Snapshot { snapshot: Snapshot { epoch, created_ms, written_ms, state, fence }, replay_from } => {
                 let mut value = ShareSnapshotValue {
                     snapshot_epoch: *epoch,
                     state_epoch: state.state_epoch,
@@ -87,6 +89,9 @@ impl ShareStateRecord {
                     value.unknown_tags.push(REPLAY_FROM_TAG, Bytes::copy_from_slice(&replay_from.to_be_bytes()));
                 }
                 value.unknown_tags = LogEpoch::append(state.log_epoch, value.unknown_tags);
+                if let Some(fence) = fence {
+                    fence.append(&mut value.unknown_tags);
+                }
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Update { snapshot_epoch, change } => {
@@ -131,7 +136,8 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
         batches: decode_batches!(value.state_batches).ok_or(UNKNOWN_STATE)?,
     };
     let (created_ms, written_ms) = (value.create_timestamp, value.write_timestamp);
-    let snapshot = Snapshot { epoch: value.snapshot_epoch, created_ms, written_ms, state };
+    let fence = Fence::from_tags(&value.unknown_tags);
+    let snapshot = Snapshot { epoch: value.snapshot_epoch, created_ms, written_ms, state, fence };
     let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == REPLAY_FROM_TAG);
     let replay_from = field.and_then(|(_, bytes)| bytes[..].try_into().ok()).map_or(NO_OFFSET, i64::from_be_bytes);
     Ok(Value::Snapshot { snapshot, replay_from })

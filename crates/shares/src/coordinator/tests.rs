@@ -288,3 +288,23 @@ fn log_epoch_survives_reads_and_late_writes_but_not_a_write_without_one() {
     it.ask(0, Operation::Write(change)).unwrap();
     assert_eq!(it.ask(0, Operation::Read(6)).unwrap().log_epoch, Some(record_epoch(7)));
 }
+
+#[test]
+fn late_orders_are_fenced_across_snapshots_and_failovers_until_the_timeout() {
+    let initialize = |state_epoch| Operation::Initialize { state_epoch, start_offset: -1 };
+    let mut it = Driver::new();
+    it.command(Command::Ordered(key(0), initialize(2), OrderId(4, 50))).unwrap();
+    it.ask(0, Operation::Read(3)).unwrap();
+    for offset in 0..12 {
+        it.ask(0, write(offset, Vec::new())).unwrap();
+        it.tick(1);
+    }
+    it.fail_over();
+    for (operation, id) in [(Operation::Delete, OrderId(4, 49)), (initialize(9), OrderId(3, 99))] {
+        assert_eq!(it.command(Command::Ordered(key(0), operation, id)), Err(ErrorCode::FencedStateEpoch));
+    }
+    assert_eq!(it.ask(0, Operation::Summary).unwrap().start_offset, 11);
+    it.now_ms += order::FENCE_TIMEOUT_MS;
+    it.command(Command::Ordered(key(0), Operation::Delete, OrderId(0, 0))).unwrap();
+    assert!(it.ledger.entries.is_empty());
+}

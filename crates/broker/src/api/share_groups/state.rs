@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use shares::coordinator::{LogEpoch, Operation, ShareKey, ShareState};
+use shares::coordinator::{LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
 use wire::{
@@ -26,7 +26,9 @@ macro_rules! handler {
         pub(crate) async fn $name(context: Context, request: wire::$request) -> $module::$response {
             let mut operations = Vec::new();
             for topic in &request.topics {
-                operations.extend(topic.partitions.iter().map(|$asked| (topic.topic_id, $asked.partition, $operation)));
+                operations.extend(topic.partitions.iter().map(|$asked| {
+                    (topic.topic_id, $asked.partition, $operation, OrderId::from_tags(&$asked.unknown_tags))
+                }));
             }
             let mut states = run_all(&context, &request.group_id, operations).await.into_iter();
             let results = request.topics.iter().map(|topic| {
@@ -92,13 +94,13 @@ handler! {
 async fn run_all(
     context: &Context,
     group: &Str,
-    operations: Vec<(Uuid, i32, Option<Operation>)>,
+    operations: Vec<(Uuid, i32, Option<Operation>, Option<OrderId>)>,
 ) -> Vec<Result<ShareState, ErrorCode>> {
     if let Err(code) = context.require_cluster_action() {
         return vec![Err(code); operations.len()];
     }
     let (mut results, mut started, mut were_read) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (topic_id, partition, operation) in operations {
+    for (topic_id, partition, operation, order) in operations {
         // Repeated reads would multiply the size of the response. The caller retries them.
         let is_repeated = matches!(operation, Some(Operation::Read(_))) && !were_read.insert((topic_id, partition));
         let operation = if is_repeated {
@@ -107,7 +109,7 @@ async fn run_all(
             operation.filter(|_| partition >= 0).ok_or(ErrorCode::InvalidRequest)
         };
         let key = ShareKey { group: group.clone(), topic_id, partition };
-        started.push(async move { context.node.broker().persister.serve(key, operation?).await });
+        started.push(async move { context.node.broker().persister.serve(key, operation?, order).await });
         if started.len() == AT_ONCE {
             results.extend(together(std::mem::take(&mut started)).await);
         }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use groups::{GroupCoordinator, ShareCommand, StateChange, StateFailures, StateOrder};
 use metadata::ClusterImage;
-use shares::coordinator::{Answer, Command, Operation, PartitionView, ShareKey, ShareState};
+use shares::coordinator::{Answer, Command, Operation, OrderId, PartitionView, ShareKey, ShareState};
 use tokio::time::Instant;
-use types::{ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_GROUP_STATE};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
 
 use super::host::Host;
 use super::{ShareCoordinators, Terms, partition_of};
@@ -57,43 +57,45 @@ impl Persister {
 
     /// Reads the state, and fences the leaders before this epoch.
     pub(crate) async fn read(&self, key: &ShareKey, leader_epoch: LeaderEpoch) -> StateResult {
-        self.call_until(key, &Operation::Read(leader_epoch), tasks::now() + TIMEOUT, &|| true).await
+        self.call_until(key, &Operation::Read(leader_epoch), None, tasks::now() + TIMEOUT, &|| true).await
     }
 
     /// Merges a change into the state.
     pub(crate) async fn write(&self, key: &ShareKey, change: ShareState) -> Result<(), ErrorCode> {
-        self.call_until(key, &Operation::Write(change), tasks::now() + TIMEOUT, &|| true).await.map(drop)
+        self.call_until(key, &Operation::Write(change), None, tasks::now() + TIMEOUT, &|| true).await.map(drop)
     }
 
     /// Replaces the state with a start offset. Unlike a write, this can move it back.
     pub(crate) async fn reset(&self, key: &ShareKey, state_epoch: i32, start_offset: Offset) -> Result<(), ErrorCode> {
         let operation = Operation::Initialize { state_epoch, start_offset };
-        self.call_until(key, &operation, tasks::now() + TIMEOUT, &|| true).await.map(drop)
+        self.call_until(key, &operation, None, tasks::now() + TIMEOUT, &|| true).await.map(drop)
     }
 
     /// Reads the state without its batches, and fences no leader.
     pub(crate) async fn summary(&self, key: &ShareKey) -> StateResult {
-        self.call_until(key, &Operation::Summary, tasks::now() + TIMEOUT, &|| true).await
+        self.call_until(key, &Operation::Summary, None, tasks::now() + TIMEOUT, &|| true).await
     }
 
     /// Reads states without their batches, in the order of the keys.
     pub(crate) async fn summaries(&self, keys: Vec<ShareKey>) -> Vec<StateResult> {
         let operations: Vec<_> = keys.into_iter().map(|key| (key, Operation::Summary)).collect();
-        self.call_all(&operations, &|| true).await
+        self.call_all(&operations, None, &|| true).await
     }
 
     /// Runs an operation that another broker has sent.
-    pub(crate) async fn serve(&self, key: ShareKey, operation: Operation) -> StateResult {
+    pub(crate) async fn serve(&self, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
         let place = coordinator_of(&self.cluster.image(), &key.to_string());
-        self.ask_here(place.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation).await
+        self.ask_here(place.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation, order).await
     }
 
     /// Carries out a group's order in the background, and reports the result to the group.
     pub(super) fn accept(self: &Arc<Self>, host: Arc<Host<GroupCoordinator>>, order: Arc<StateOrder>) {
         let persister = self.clone();
         self.background.spawn(async move {
+            let epoch = host.partition().as_leader(|leader| leader.epoch()).unwrap_or(NO_EPOCH);
+            let id = Some(OrderId(epoch, host.partition().high_watermark()));
             let is_wanted = || host.look(|_, soft| soft.awaits(&order));
-            let results = persister.call_all(&operations_of(&order), &is_wanted).await;
+            let results = persister.call_all(&operations_of(&order), id, &is_wanted).await;
             let failures: StateFailures =
                 order.changes.keys().zip(results).filter_map(|(partition, result)| Some((*partition, result.err()?))).collect();
             if let Some(code) = failures.values().next().filter(|_| is_wanted()) {
@@ -112,11 +114,12 @@ impl Persister {
     async fn call_all(
         &self,
         operations: &[(ShareKey, Operation)],
+        order: Option<OrderId>,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> Vec<StateResult> {
         let (mut results, deadline) = (Vec::with_capacity(operations.len()), tasks::now() + TIMEOUT);
         for some in operations.chunks(MAX_CONCURRENT) {
-            let calls: Vec<_> = some.iter().map(|it| self.call_until(&it.0, &it.1, deadline, is_wanted)).collect();
+            let calls: Vec<_> = some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();
             results.extend(tasks::join_all(calls).await);
         }
         results
@@ -126,6 +129,7 @@ impl Persister {
         &self,
         key: &ShareKey,
         operation: &Operation,
+        order: Option<OrderId>,
         deadline: Instant,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> StateResult {
@@ -140,11 +144,11 @@ impl Persister {
             let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != place);
             let result = match place {
                 Some((number, leader)) if leader == self.node => {
-                    self.ask_here(number, key.clone(), operation.clone()).await
+                    self.ask_here(number, key.clone(), operation.clone(), order).await
                 }
                 Some((_, leader)) => tokio::select! {
                     biased;
-                    result = remote::ask(&self.brokers, leader, key, operation) => result,
+                    result = remote::ask(&self.brokers, leader, key, operation, order) => result,
                     () = moved() => Err(ErrorCode::NotCoordinator),
                     () = tasks::sleep(TIMEOUT) => Err(ErrorCode::RequestTimedOut),
                 },
@@ -170,8 +174,12 @@ impl Persister {
         }
     }
 
-    async fn ask_here(&self, number: i32, key: ShareKey, operation: Operation) -> StateResult {
-        match self.coordinators.ask_at(number, Command::State(key, operation), &Terms::default())?.answer().await {
+    async fn ask_here(&self, number: i32, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
+        let command = match order {
+            Some(id) => Command::Ordered(key, operation, id),
+            None => Command::State(key, operation),
+        };
+        match self.coordinators.ask_at(number, command, &Terms::default())?.answer().await {
             Answer::State(result) => result,
             _ => Err(ErrorCode::UnknownServerError),
         }

@@ -1,6 +1,6 @@
 //! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
 
-use shares::coordinator::{LogEpoch, Operation, ShareKey, ShareState};
+use shares::coordinator::{LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, NodeId};
 use wire::{
@@ -16,11 +16,12 @@ pub(super) async fn ask(
     leader: NodeId,
     key: &ShareKey,
     operation: &Operation,
+    order: Option<OrderId>,
 ) -> Result<ShareState, ErrorCode> {
     /// Sends a request for the one partition, and evaluates to that partition of a successful response.
     macro_rules! send {
         ($module:ident::$request:ident $(, $field:ident: $value:expr)*) => {{
-            #[allow(clippy::needless_update, reason = "only a write sets every field")]
+            #[allow(clippy::needless_update, reason = "some requests set every field")]
             let partitions = vec![$module::Partition { partition: key.partition, $($field: $value,)* ..Default::default() }];
             let topics = vec![$module::Topic { topic_id: key.topic_id, partitions, ..Default::default() }];
             let request = $module::$request { group_id: key.group.clone(), topics, ..Default::default() };
@@ -33,9 +34,15 @@ pub(super) async fn ask(
         }};
     }
     let mut state = ShareState::default();
+    let tags = order.map(OrderId::to_tags).unwrap_or_default();
     match operation {
         Operation::Initialize { state_epoch, start_offset } => {
-            send!(initialize::InitializeShareGroupStateRequest, state_epoch: *state_epoch, start_offset: *start_offset);
+            send!(
+                initialize::InitializeShareGroupStateRequest,
+                state_epoch: *state_epoch,
+                start_offset: *start_offset,
+                unknown_tags: tags
+            );
         }
         Operation::Read(leader_epoch) => {
             let it = send!(read::ReadShareGroupStateRequest, leader_epoch: *leader_epoch);
@@ -56,7 +63,7 @@ pub(super) async fn ask(
             );
         }
         Operation::Delete => {
-            send!(delete::DeleteShareGroupStateRequest);
+            send!(delete::DeleteShareGroupStateRequest, unknown_tags: tags);
         }
         Operation::Summary => {
             let it = send!(summary::ReadShareGroupStateSummaryRequest);

@@ -1,6 +1,6 @@
 //! The coordinators of share groups on three brokers: initialization, failover, pruning and administration.
 
-use ::shares::coordinator::ShareKey;
+use ::shares::coordinator::{OrderId, ShareKey};
 use types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, Str};
 use wire::{
     Message, Request, alter_share_group_offsets_request as alter, delete_share_group_offsets_request as delete,
@@ -222,4 +222,21 @@ fn offsets_and_members_need_permissions_on_their_topics() {
     it.0.run_for(WAIT_MS);
     assert_eq!(it.offsets(false), []);
     assert_eq!([it.alter(1), it.delete_offsets()].concat(), [ErrorCode::TopicAuthorizationFailed; 5]);
+}
+
+#[test]
+fn late_deletion_leaves_newer_share_state() {
+    use wire::delete_share_group_state_request::{Partition, Topic};
+
+    let mut it = Queue::new(&[]);
+    assert_eq!(it.alter(0), []);
+    let topic_id = it.image().topic(TOPIC).unwrap().id;
+    for partition in 0..PARTITIONS {
+        let partitions = vec![Partition { partition, unknown_tags: OrderId(0, 0).to_tags() }];
+        let topics = vec![Topic { topic_id, partitions, ..Default::default() }];
+        let request = wire::DeleteShareGroupStateRequest { group_id: GROUP, topics, ..Default::default() };
+        let (_, broker) = it.coordinator(SHARE_GROUP_STATE, &ShareKey { group: GROUP, topic_id, partition }.to_string());
+        assert_eq!(errors(&it.ask_broker(broker, 0, request)), [ErrorCode::FencedStateEpoch]);
+    }
+    assert_eq!(it.offsets(false), [(0, 0); 4]);
 }
