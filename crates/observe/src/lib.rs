@@ -17,4 +17,4 @@ pub use log::{Level, LogError, Loggers, ROOT, UnknownLevel};
 pub use metrics::{Gauge, Page, Registry};
 pub use recent::Recent;
 pub use seldom::Seldom;
-pub use summary::Summary;
+pub use summary::{SmallSummary, Summary};

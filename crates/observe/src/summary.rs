@@ -26,6 +26,34 @@ impl Shard {
     }
 }
 
+/// A [`Summary`] for one owner. It takes at most 1.3 KB, however many threads there are.
+#[derive(Clone, Debug, Default)]
+pub struct SmallSummary {
+    buckets: Vec<u64>,
+    sum: u64,
+    largest: u64,
+}
+
+impl SmallSummary {
+    /// Enters one value.
+    pub fn record(&mut self, value: u64) {
+        let bucket = bucket_of(value);
+        if bucket >= self.buckets.len() {
+            self.buckets.reserve_exact(bucket + 1 - self.buckets.len());
+            self.buckets.resize(bucket + 1, 0);
+        }
+        self.buckets[bucket] += 1;
+        (self.sum, self.largest) = (self.sum.wrapping_add(value), self.largest.max(value));
+    }
+
+    /// A copy for printing.
+    pub fn to_summary(&self) -> Summary {
+        let summary = Summary::default();
+        summary.add(self.buckets.iter().copied().enumerate(), self.sum, self.largest);
+        summary
+    }
+}
+
 impl Summary {
     /// Enters one value (microseconds, bytes, whatever the metric says).
     pub fn record(&self, value: u64) {

@@ -27,7 +27,7 @@ pub(crate) use delayed::Delayed;
 pub(crate) use replication::Replication;
 pub(crate) use requests::{Answered, Requests};
 pub(crate) use software::{Introduced, Software};
-pub(crate) use topics::TopicCounts;
+pub(crate) use topics::{ShareCounts, TopicCounts};
 
 use conversions::Conversions;
 use logins::Logins;

@@ -1,6 +1,30 @@
 //! `TopicCounts`: what is written to a topic, read from it and refused.
 
+use std::sync::OnceLock;
+
 use observe::{Counter, Page};
+
+/// The requests of share consumers, and those of them that failed.
+#[derive(Debug, Default)]
+pub(crate) struct ShareCounts {
+    pub(crate) fetches: Counter,
+    pub(crate) failed_fetches: Counter,
+    pub(crate) acknowledgements: Counter,
+    pub(crate) failed_acknowledgements: Counter,
+}
+
+impl ShareCounts {
+    pub(crate) fn print(&self, labels: &[(&str, &str)], page: &mut Page) {
+        for (name, count) in [
+            ("totalsharefetch", &self.fetches),
+            ("failedsharefetch", &self.failed_fetches),
+            ("totalshareacknowledgement", &self.acknowledgements),
+            ("failedshareacknowledgement", &self.failed_acknowledgements),
+        ] {
+            page.counter(&format!("kafka_server_brokertopicmetrics_{name}requests_total"), labels, count.value());
+        }
+    }
+}
 
 /// What is counted of a topic. Requests count once for each partition that they name, as in Kafka.
 #[derive(Debug, Default)]
@@ -16,6 +40,8 @@ pub(crate) struct TopicCounts {
     pub(crate) failed_fetch: Counter,
     /// Records that were packed anew for the topic's `compression.type`.
     pub(crate) conversions: Counter,
+    /// `share_partitions` prints these, with the broker's totals.
+    pub(crate) shares: OnceLock<Box<ShareCounts>>,
 }
 
 impl TopicCounts {

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::group_config::GroupConfig;
+use super::metrics::Acquisitions;
 use super::{SharePartitions, ShareSession, scan};
 use crate::partition::{Isolation, Partition, Waiters};
 use crate::tasks::Watched;
@@ -61,6 +62,7 @@ pub(super) struct State {
     offered: Option<Offset>,
     /// A parked fetch waits for the lease.
     pub(super) is_lease_awaited: bool,
+    pub(super) acquisitions: Acquisitions,
     memory: Share,
 }
 
@@ -120,6 +122,7 @@ impl LedPartition {
             timer_due: Duration::MAX,
             offered: None,
             is_lease_awaited: false,
+            acquisitions: Acquisitions::default(),
             memory: shares.record_bytes.share(0),
         };
         LedPartition {
@@ -151,6 +154,11 @@ impl LedPartition {
 
     pub(super) fn is_closed(&self) -> bool {
         self.state.lock().closed.is_some()
+    }
+
+    /// Whether it is loaded, and neither its window nor a delay holds records back.
+    pub(crate) fn can_deliver(&self) -> bool {
+        self.state.lock().offered.is_some()
     }
 
     fn is_memory_low(&self) -> bool {
@@ -259,6 +267,7 @@ impl LedPartition {
         is_redelivery: bool,
         isolation: Isolation,
     ) -> Result<Fetched, ErrorCode> {
+        let began = self.shares.parts.clock.monotonic();
         let scanned = match scan::batches(&self.partition, from, limits, is_redelivery, isolation) {
             Ok(Some(scanned)) => scanned,
             Ok(None) => return Ok(Fetched::Nothing),
@@ -274,10 +283,14 @@ impl LedPartition {
             is_memory_low: self.is_memory_low(),
         };
         // Tested under the lock, because a session that ends releases its records only once.
-        let acquired =
-            self.change(|machine, now| (!session.has_ended()).then(|| machine.acquire(now, &request, &scanned.log)));
+        let mut state = self.state.lock();
+        let acquired = self.change_locked(&mut state, |machine, now| {
+            (!session.has_ended()).then(|| (machine.acquire(now, &request, &scanned.log), now.monotonic))
+        });
+        let acquired = acquired.flatten().inspect(|(ranges, now)| state.acquisitions.record(began, *now, ranges));
+        drop(state);
         // Nothing is acquired if another member was faster, or if all batches were skipped.
-        Ok(acquired.flatten().and_then(|it| scanned.delivery(it)).map_or_else(|| self.try_again(), Fetched::Records))
+        Ok(acquired.and_then(|(it, _)| scanned.delivery(it)).map_or_else(|| self.try_again(), Fetched::Records))
     }
 
     fn try_again(&self) -> Fetched {

@@ -133,6 +133,10 @@ impl ShareSession {
     /// The epoch of the request that closes a session.
     pub(crate) const FINAL_EPOCH: i32 = -1;
 
+    pub(crate) fn group(&self) -> &Str {
+        &self.key.0
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::SeqCst)
     }

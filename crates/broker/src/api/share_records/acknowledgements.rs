@@ -49,8 +49,8 @@ pub(super) fn apply(context: &Context, session: &ShareSession, batches: Batches<
 impl Applied {
     /// Waits for the share coordinator, and returns the partitions that have failed.
     pub(super) async fn failures(self, context: &Context) -> BTreeMap<PartitionId, Failure> {
-        let counts = &context.node.broker().share_partitions.metrics.acknowledgements;
-        counts.total.add(self.0.len() as u64);
+        let shares = &context.node.broker().share_partitions;
+        self.0.iter().for_each(|(id, _)| shares.count(id.0, |it| &it.acknowledgements));
         let (deadline, mut failures) = (tasks::now() + STORE_TIMEOUT, BTreeMap::new());
         for (id, applied) in self.0 {
             let result = match applied {
@@ -61,7 +61,7 @@ impl Applied {
             };
             let Failure(code, _) = result;
             if !code.is_none() {
-                counts.failed.add(1);
+                shares.count(id.0, |it| &it.failed_acknowledgements);
                 failures.insert(id, result);
             }
         }

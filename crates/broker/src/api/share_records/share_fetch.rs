@@ -127,7 +127,7 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
     if epoch == ShareSession::FINAL_EPOCH || request.max_records <= 0 {
         ids.clear();
     }
-    broker.share_partitions.metrics.fetches.total.add(ids.len() as u64);
+    ids.iter().for_each(|id| broker.share_partitions.count(id.0, |it| &it.fetches));
     let (rotation, mut sources) = (epoch as usize % ids.len().max(1), Vec::new());
     ids.rotate_left(rotation);
     for id in ids {
@@ -162,7 +162,9 @@ impl Fetch {
         let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
         let (mut limits, mut now, _parked) = (self.limits, tasks::now(), delayed.hold());
         let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
+        let (began, mut is_counted) = (now, false);
         while self.session.is_at(self.epoch) {
+            is_counted = is_counted || self.count(context, now - began, now >= deadline);
             let pass =
                 if now >= deadline || self.has_min_bytes() { self.acquire(limits, results) } else { Pass::Nothing };
             let until = match pass {
@@ -181,6 +183,17 @@ impl Fetch {
                 limits.arrived = context.node.clock.monotonic();
             }
         }
+    }
+
+    /// Enters the fetch in its group's histograms once a partition can deliver, or at its deadline.
+    fn count(&self, context: &Context, waited: Duration, is_due: bool) -> bool {
+        let ready = self.sources.iter().filter(|(_, it)| it.led.can_deliver()).count();
+        let is_counted = ready > 0 || is_due;
+        if is_counted {
+            let metrics = &context.node.broker().share_partitions.metrics;
+            metrics.count_fetch(self.session.group(), 100 * ready / self.sources.len().max(1), waited);
+        }
+        is_counted
     }
 
     fn has_min_bytes(&self) -> bool {
@@ -231,7 +244,7 @@ fn respond(
         let code = records.as_ref().err().copied().unwrap_or(ErrorCode::None);
         let (records, acquired): (Records, Vec<_>) = records.unwrap_or_default();
         if !code.is_none() {
-            broker.share_partitions.metrics.fetches.failed.add(1);
+            broker.share_partitions.count(id.0, |it| &it.failed_fetches);
         } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
             topic.counts().bytes_out.add(records.len() as u64);
         }

@@ -331,7 +331,16 @@ fn share_fetch_is_throttled_and_counted() {
     assert_eq!(member.fetch(world, &[(0, Accept)]), "1-1#1");
     let page = metrics.print();
     let in_flight = r#"inflightmessagecount{group="queue",topic="t",partition="0"} 1"#;
-    for line in [r#"recordacknowledgements_total{ackType="Accept"} 1"#, "sharesessionscount 1", in_flight] {
+    for line in [
+        r#"recordacknowledgements_total{ackType="Accept"} 1"#,
+        "sharesessionscount 1",
+        in_flight,
+        "totalsharefetchrequests_total 2",
+        r#"totalsharefetchrequests_total{topic="t"} 2"#,
+        r#"totalshareacknowledgementrequests_total{topic="t"} 1"#,
+        r#"requesttopicpartitionsfetchratio_count{group="queue"} 2"#,
+        r#"inflightbatchmessagecount_sum{group="queue",topic="t",partition="0"} 2"#,
+    ] {
         assert!(page.contains(line), "{line} is not in {page}");
     }
 }
