@@ -25,6 +25,7 @@ SCENARIOS = {
     "groups": (1, command_line.check_groups),
     "redrive": (1, command_line.check_redrive),
     "tools": (1, command_line.check_tools),
+    "verifiable": (1, command_line.check_verifiable),
     "clients": (1, deliveries.check_clients),
     "kills": (3, deliveries.check_kills),
 }

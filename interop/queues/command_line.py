@@ -131,6 +131,19 @@ def check_groups(nodes: Cluster, report: Callable[[str], None]) -> None:
     report("vltava groups describes, resets and deletes a share group")
 
 
+def check_verifiable(nodes: Cluster, report: Callable[[str], None]) -> None:
+    queue = Queue(nodes, "verified")
+    queue.run("produce verified", text="a\nb\nc\n")
+    tool = "kafka-verifiable-share-consumer --topic verified --group-id fresh --acknowledgement-mode sync --verbose"
+    queue.run(f"{tool} --ack-pattern renew", "besides renew")
+    output = queue.run(f"{tool} --ack-pattern accept,renew,reject --max-messages 4 --offset-reset-strategy earliest")
+    events = [json.loads(line) for line in output.splitlines()]
+    counts = [sum(it.get("ackTypeCounts", {}).get(kind, 0) for it in events) for kind in ("ACCEPT", "RENEW", "REJECT")]
+    values = sorted(it["value"] for it in events if it["name"] == "record_data")
+    expect(counts == [1, 1, 2] and values == list("abbc") and events[-1]["name"] == "shutdown_complete", output)
+    report("kafka-verifiable-share-consumer follows its pattern")
+
+
 def check_tools(nodes: Cluster, report: Callable[[str], None]) -> None:
     os.environ.update(BOOTSTRAP=nodes.bootstrap, KAFKA_LIBS=str(KAFKA_LIBS))
     compare.CLASSES.update({

@@ -48,6 +48,7 @@ CLASSES = {
     "kafka-features": "org.apache.kafka.tools.FeatureCommand",
     "kafka-cluster": "org.apache.kafka.tools.ClusterTool",
     "kafka-broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
+    "connect-internal-topics": "org.apache.kafka.tools.ConnectInternalTopics",
     "kafka-storage": "kafka.tools.StorageTool",
     "kafka-server-start": "kafka.Kafka",
     "kafka-producer-perf-test": "org.apache.kafka.tools.ProducerPerformance",
@@ -400,6 +401,13 @@ def cluster(it):
     it.same("kafka-cluster", "list-endpoints")
     it.same("kafka-cluster", "list-endpoints", "--include-fenced-brokers")
     it.same("kafka-broker-api-versions")
+    for own in (f"a-{RUN}", f"b-{RUN}"):
+        keys = [f"{kind}.storage.{key}" for kind in ("offset", "config", "status")
+                for key in (f"topic={kind}-{own}", "replication.factor=1")]
+        it.write(f"{own}.properties", "\n".join([f"bootstrap.servers={it.servers}", "offset.storage.partitions=2", *keys]))
+    for _ in range(2):
+        it.same("connect-internal-topics", "create", "--worker-config", "{own}.properties", servers=False,
+                hide=[r"(?s)\A.*?(?=Created|Internal)"])
     it.same("kafka-transactions", "list", sort=True)
     it.same("kafka-transactions", "describe-producers", "--topic", f"read-{RUN}", "--partition", "0")
     it.same("kafka-transactions", "find-hanging", "--topic", f"read-{RUN}")

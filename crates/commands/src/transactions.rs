@@ -55,7 +55,8 @@ struct List {
 /// Transaction states, with Kafka's names.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 #[value(rename_all = "PascalCase")]
-enum State {
+pub(crate) enum State {
+    // In the order of their ids in the transaction log.
     Empty,
     Ongoing,
     PrepareCommit,

@@ -201,6 +201,17 @@ impl WorkerConfig {
         Ok(())
     }
 
+    /// The settings with which the worker connects to the cluster.
+    pub fn client(&self) -> &ClientConfig {
+        &self.client
+    }
+
+    /// The topics that a distributed worker creates in a cluster with this number of brokers.
+    pub fn internal_topics(&self, brokers: usize) -> [NewTopic; 3] {
+        let prefixes = ["offset.storage", "config.storage", "status.storage"];
+        prefixes.map(|prefix| self.topic(prefix, brokers).config("cleanup.policy", "compact"))
+    }
+
     /// An internal topic as it is created in a cluster with this number of brokers. `prefix` is the start of its keys.
     pub(crate) fn topic(&self, prefix: &str, brokers: usize) -> NewTopic {
         let mut settings = self.values.with_prefix(&format!("{prefix}."));

@@ -10,6 +10,7 @@ mod client_metrics;
 mod cluster;
 mod configs;
 mod connect;
+mod connect_internal_topics;
 mod console_consumer;
 mod console_producer;
 mod console_share_consumer;
@@ -41,6 +42,7 @@ mod streams_application_reset;
 mod streams_groups;
 mod topics;
 mod transactions;
+mod verifiable_share_consumer;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -73,6 +75,7 @@ macro_rules! tools {
 }
 
 tools! {
+    "connect-internal-topics" connect_internal_topics::ConnectInternalTopics,
     "kafka-acls" acls::Acls,
     "kafka-broker-api-versions" broker_api_versions::BrokerApiVersions,
     "kafka-client-metrics" client_metrics::ClientMetrics,
@@ -101,6 +104,7 @@ tools! {
     "kafka-streams-groups" streams_groups::StreamsGroups,
     "kafka-topics" topics::Topics,
     "kafka-transactions" transactions::Transactions,
+    "kafka-verifiable-share-consumer" verifiable_share_consumer::VerifiableShareConsumer,
 }
 
 /// Runs the tool that the program was called as, or that its first argument names; `None` where that is no tool.

@@ -64,7 +64,7 @@ pub(crate) struct StreamsGroups {
     /// With --describe: show the state. With --list: show states, or list only groups in these comma-separated states.
     #[arg(long, value_name = "STATE,…", num_args = 0..=1, default_missing_value = "")]
     state: Option<String>,
-    /// Not supported: topology descriptions need a Java plug-in on the broker.
+    /// Describe the topology. Only Apache Kafka with a plug-in stores it.
     #[arg(long, requires = "describe", conflicts_with_all = ["members", "state", "offsets"])]
     topology: bool,
     /// Show more details.

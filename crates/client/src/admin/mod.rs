@@ -25,6 +25,7 @@ pub(crate) mod rounds;
 mod scram;
 mod share_groups;
 mod streams_groups;
+mod streams_topology;
 mod timestamps;
 mod tokens;
 mod topics;

@@ -230,7 +230,7 @@ impl Ends {
 
 /// Writes all of it; `false` where nobody reads any more. A full pipe holds up another thread, and not the lock of standard output: heartbeats
 /// go on, and Ctrl-C is heard.
-pub(super) async fn write(bytes: Vec<u8>) -> io::Result<bool> {
+pub async fn write(bytes: Vec<u8>) -> io::Result<bool> {
     if bytes.is_empty() {
         return Ok(true);
     }

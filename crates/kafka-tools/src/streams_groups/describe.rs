@@ -14,9 +14,16 @@ pub(super) async fn run(
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     if tool.topology {
-        return Err(Failure::new(
-            "Vltava stores no topology descriptions; print Topology.describe() in the application",
-        ));
+        for (id, stored) in admin.describe_streams_topologies(vec![group.group_id.clone()]).await {
+            if let Some(text) = stored.map_err(failure)? {
+                printed.text(text);
+            } else {
+                let id = terminal::name(&id);
+                printed.line(format!("\nError: No topology description is stored for streams group '{id}'."));
+                printed.fail();
+            }
+        }
+        return Ok(());
     }
     if group.members.is_empty() {
         printed.error(format!("Streams group '{}' has no active members.", terminal::name(&group.group_id)));

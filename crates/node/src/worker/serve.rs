@@ -82,6 +82,11 @@ impl Serve {
     }
 }
 
+/// The configuration in the file of a distributed worker.
+pub fn distributed_config(file: PathBuf) -> Result<WorkerConfig, Failure> {
+    load(Mode::Distributed, Some(file), &[])
+}
+
 /// The configuration in a worker's file, with `KEY=VALUE` pairs on top.
 pub(super) fn load(mode: Mode, file: Option<PathBuf>, overrides: &[String]) -> Result<WorkerConfig, Failure> {
     let mut pairs = file.as_deref().map(properties).transpose()?.unwrap_or_default();
