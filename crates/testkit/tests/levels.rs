@@ -162,9 +162,9 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["groups", "quorum", "schemas", "topics"],
+    &["groups", "quorum", "schemas", "topics", "transactions"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
-      "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+      "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
 
 const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev"]];
@@ -176,6 +176,7 @@ const KAFKA_TOOLS: Layers = &[
     &["broker_api_versions", "console_consumer", "consumer_groups", "consumer_perf_test", "features", "server"],
     &["cluster", "console_share_consumer", "streams_application_reset"],
     &["acls", "client_metrics", "configs", "connect", "console_producer", "delegation_tokens", "delete_records",
+      "connect_internal_topics", "verifiable_share_consumer",
       "dump_log", "get_offsets", "groups", "leader_election", "log_dirs", "metadata_quorum", "producer_perf_test",
       "reassign_partitions", "share_consumer_perf_test", "share_groups", "storage", "streams_groups", "topics",
       "transactions"],

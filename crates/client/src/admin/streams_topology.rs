@@ -16,7 +16,7 @@ impl Admin {
     /// The topologies of streams groups as Java's `Topology.describe()` prints them; `None` if none is stored.
     pub async fn describe_streams_topologies(&self, groups: Vec<String>) -> Each<String, Option<String>> {
         let call = Call::new("describe_streams_topologies", coordinator_moves);
-        let build = |groups: &[String], version| {
+        let build = |groups: &[String], version: i16| {
             Ok(StreamsGroupDescribeRequest {
                 group_ids: groups.iter().map(Into::into).collect(),
                 include_topology_description: version >= 1,
