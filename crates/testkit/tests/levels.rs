@@ -162,7 +162,8 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["groups", "quorum", "schemas", "topics", "transactions"],
+    &["groups", "quorum", "schemas", "topics"],
+    &["transactions"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
       "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
