@@ -40,6 +40,7 @@ mod log;
 mod names;
 mod options;
 mod producers;
+mod remote_index;
 mod segment;
 
 pub use directory::{
@@ -53,6 +54,8 @@ pub use log::{
     Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal, Truncated,
     Verified,
 };
+pub use log::{CleanerPosition, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, VerificationGuard};
+pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};
 pub use segment::Room;

@@ -174,6 +174,12 @@ impl LogDirectory {
         Ok(loaded)
     }
 
+    /// Makes [`LogDirectory::load`] keep a log start offset that precedes the first segment. The files do not show
+    /// whether a topic is tiered, so the caller must call [`Log::set_tiering`] before it uses a log.
+    pub fn expect_tiered_logs(&self) {
+        self.may_be_tiered.store(true, Ordering::Relaxed);
+    }
+
     fn last_run(&self) -> Result<LastRun, DirectoryError> {
         let mark = self.read(names::CLEAN_SHUTDOWN)?.and_then(|mark| clean_shutdown::decode(&mark));
         let closed = match mark {
@@ -190,6 +196,7 @@ impl LogDirectory {
             recovery_point: offset_of(&last.recovery_points, partition),
             closed_end,
             log_start: offset_of(&last.log_starts, partition),
+            may_be_tiered: self.may_be_tiered.load(Ordering::Relaxed) && *partition.topic != *CLUSTER_METADATA,
             // Kafka's mark covers all logs. Vltava's covers those in the summary.
             clean: last.mark.is_some() && last.closed.is_none(),
             changes: Changes::None,
@@ -207,7 +214,8 @@ impl LogDirectory {
         // Kafka's quorum appends to the metadata log without removing the mark, so that log never relies on the summary.
         let is_current = hints.clean
             && closed.fingerprint.is_some()
-            && hints.log_start.max(first_offset(&closed.summary)) == closed.summary.log_start
+            && (hints.log_start.max(first_offset(&closed.summary)) == closed.summary.log_start
+                || hints.may_be_tiered && hints.log_start == closed.summary.log_start)
             && *partition.topic != *CLUSTER_METADATA;
         if is_current { Source::Summary(&closed.summary) } else { Source::Files(hints) }
     }

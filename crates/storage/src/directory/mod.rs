@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ pub struct LogDirectory {
     clock: Clock,
     health: Arc<Health>,
     previous_run: OnceLock<Run>,
+    may_be_tiered: AtomicBool,
     /// What the checkpoint files hold, so that nothing is written twice.
     written: Mutex<Written>,
     kept: Mutex<Kept>,
@@ -103,6 +105,7 @@ impl LogDirectory {
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
+            may_be_tiered: AtomicBool::new(false),
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),
@@ -124,6 +127,7 @@ impl LogDirectory {
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
+            may_be_tiered: AtomicBool::new(false),
             written: Mutex::default(),
             kept: Mutex::default(),
             futures: Mutex::default(),

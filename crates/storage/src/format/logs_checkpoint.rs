@@ -113,7 +113,7 @@ fn decode_line(line: &str) -> Option<ClosedLog> {
 fn is_a_log(log: &Summary) -> bool {
     let first = log.segments.first().map_or(log.log_start, |&(base, _)| base);
     let last = log.segments.last().map_or(log.log_start, |&(base, _)| base);
-    (0..=log.log_start).contains(&first)
+    first.min(log.log_start) >= 0
         && log.log_start <= log.log_end
         && log.recovery_point <= log.log_end
         && log.segments.is_sorted_by(|before, after| before.0 < after.0)

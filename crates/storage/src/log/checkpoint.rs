@@ -124,7 +124,8 @@ impl Log {
         })
     }
 
-    pub(super) fn truncation_count(&self) -> u64 {
+    /// Rises with each truncation and each move to another log directory.
+    pub fn truncation_count(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
     }
 

@@ -34,6 +34,7 @@ mod state;
 mod swap;
 mod sync;
 mod tail;
+mod tiered;
 mod timestamps;
 mod truncate;
 mod trusted;
@@ -52,12 +53,13 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 
 pub use append::Queued;
 pub use checkpoint::Checkpoint;
-pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, Purged};
+pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, CleanerPosition, Purged, StreamCleaner};
 pub use memory::LogMemory;
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
 pub use repair::Patches;
 pub use retention::Removal;
+pub use tiered::{LocalSegment, StartState, Tiering};
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
 pub use verify::{Gaps, Verified};
@@ -157,6 +159,8 @@ pub struct Log {
     has_flush_rule: AtomicBool,
     /// How many more writes keep their bytes in the tail cache. Readers at the tail raise it.
     writes_to_cache: AtomicU8,
+    /// A [`Tiering`].
+    tiering: AtomicU8,
     /// The latest of `epochs`, or `i64::MIN`.
     latest_epoch: AtomicI64,
     /// Producers that are remembered, as of the last write.
@@ -246,6 +250,7 @@ impl Log {
             last_stable: Mark::somewhere(summary.log_start),
             tail: Tail::default(),
         };
+        state.high_watermark = Mark::somewhere(state.local_start());
         state.last_stable = transactions.last_stable(&state);
         let now = clock.now_ms();
         Log {
@@ -270,6 +275,7 @@ impl Log {
             is_padded: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             writes_to_cache: AtomicU8::new(0),
+            tiering: AtomicU8::new(Tiering::Off as u8),
             checkpoints: Mutex::new(0),
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),

@@ -105,7 +105,7 @@ impl Log {
         isolation: Isolation,
     ) -> Result<ReadResult, StorageError> {
         let (mut result, limit, rest) = self.state.peek(|state| {
-            if from < state.log_start || from > state.end.offset {
+            if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
                 let (log_start, log_end) = (state.log_start, state.end.offset);
                 return Err(StorageError::OffsetOutOfRange { offset: from, log_start, log_end });
             }

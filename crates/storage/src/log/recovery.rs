@@ -49,6 +49,8 @@ pub(crate) struct Hints {
     pub closed_end: Offset,
     /// Records before this offset are deleted.
     pub log_start: Offset,
+    /// The records between `log_start` and the first segment may be in an object store.
+    pub may_be_tiered: bool,
     /// The last process stopped cleanly.
     pub clean: bool,
     /// What is known to have changed since a clean stop. A log with changes is not `clean`.
@@ -419,7 +421,7 @@ impl Recovery<'_> {
     /// Writes what was rebuilt, and says what the directory holds.
     fn summarize(mut self, topic_id: Uuid, scanned: Option<Producers>) -> Result<Summary, StorageError> {
         let first_offset = self.segments.first().map_or(self.hints.log_start, |segment| segment.base_offset);
-        let log_start = self.hints.log_start.max(first_offset);
+        let log_start = self.hints.log_start.max(if self.hints.may_be_tiered { 0 } else { first_offset });
         if self.end < log_start {
             return self.restart(topic_id, log_start);
         }

@@ -60,7 +60,11 @@ impl Log {
     /// Deletes the segments that nobody needs any more. Nothing at or above the high watermark goes. What is left to do is
     /// given back.
     pub fn retain(&self, now_ms: TimestampMs) -> Result<Option<Removal>, StorageError> {
-        let options = self.options.load_full();
+        let mut options = self.options.load_full();
+        if !self.state.peek(|state| self.expires_locally(state)) {
+            // Only the segments before the log start go.
+            Arc::make_mut(&mut options).delete = false;
+        }
         // Most logs have nothing to delete: that is seen without opening anything for writing.
         if deletable(&self.state.load(), &options, now_ms)?.is_none() {
             return Ok(None);

@@ -60,6 +60,8 @@ impl Log {
                 return Ok(Truncated { log_end: state.end.offset, changed: false });
             }
             if state.segments.first().is_none_or(|first| first.base_offset > offset) {
+                // A tiered log must not give up its remote records. Its leader tells it where to continue.
+                let offset = if self.is_tiered() { offset.min(state.log_start) } else { offset };
                 self.begin_at(open, offset)?;
                 return Ok(Truncated { log_end: offset, changed: true });
             }
@@ -95,7 +97,7 @@ impl Log {
 
     /// Readers see a truncation before the files do. Where it gets stuck in between, on a full disk, what the writer holds is out of
     /// date: the log is opened anew, as readers see it.
-    fn reopening_after_failure<T>(
+    pub(super) fn reopening_after_failure<T>(
         &self,
         work: impl FnOnce(&mut OpenLog) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
@@ -176,7 +178,8 @@ impl Log {
         Ok(())
     }
 
-    fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
+    /// Leaves a log without segments at this offset.
+    pub(super) fn remove_all(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         let state = self.state.load();
         let turn = self.sync_turn.lock();
         self.lower(offset);
@@ -195,7 +198,11 @@ impl Log {
             self.home.remove(&names::file_name(snapshot, names::SNAPSHOT))?;
         }
         open.producers = Producers::new(offset, self.options.load().max_producers);
-        self.change_epochs(|epochs| (epochs.clear(), true))?;
+        self.change_epochs(|epochs| (epochs.clear(), true))
+    }
+
+    fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
+        self.remove_all(open, offset)?;
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
         // What is gone must not come back once the recovery point is above it.
         self.home.sync_names()?;

@@ -217,7 +217,16 @@ impl Log {
         base_offset: Offset,
         place: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
     ) -> Result<Active, StorageError> {
-        let segment = Arc::new(Segment::create(self.home.clone(), base_offset)?);
+        self.activate(Segment::create(self.home.clone(), base_offset)?, place)
+    }
+
+    /// The second step of [`Log::begin_segment`].
+    pub(super) fn activate(
+        &self,
+        segment: Segment,
+        place: impl FnOnce(&mut Vec<Arc<Segment>>, Arc<Segment>),
+    ) -> Result<Active, StorageError> {
+        let (base_offset, segment) = (segment.base_offset, Arc::new(segment));
         let file = segment.file()?;
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();

@@ -105,7 +105,7 @@ impl Log {
         pace: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
-        let Some(_turn) = self.maintenance.try_lock() else { return Ok(None) };
+        let Some(_turn) = self.maintenance.try_lock().filter(|_| !self.is_tiered()) else { return Ok(None) };
         match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
             .go(replicated)
         {
@@ -218,26 +218,9 @@ impl Run<'_> {
                 Step::Broken(position, reason) => return Err(segment.damaged(position, reason).into()),
             };
             self.stats.map_bytes_read += batch.size() as u64;
-            if transactions.meet(&batch)? || batch.is_control() || batch.last_offset() < start {
-                map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
-                continue;
-            }
-            let upgraded = upgrade(&batch)?;
-            let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
-            let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
-            scratch.probes.clear();
-            walk_keys(&batch, records, |record, _| {
-                let key = record.key.filter(|_| record.offset >= start);
-                scratch.probes.extend(key.map(|key| map.probe(key, record.offset)));
-            })?;
-            if let Err(full) = map.put_all(&scratch.probes) {
-                // A batch with more keys than the table takes would never be passed: this run ends inside it.
-                if let Some(last) = scratch.probes[..full].last().filter(|_| map.latest() < start) {
-                    map.covers(last.offset);
-                }
+            if !map_keys(batch, start, map, transactions, &mut scratch)? {
                 return Ok(false);
             }
-            map.covers(batch.last_offset());
         }
         self.pace(segment.size() - paced)?;
         Ok(true)
@@ -361,6 +344,37 @@ impl Run<'_> {
     }
 }
 
+/// Puts the keys of a batch into the map, from the offset `start` on. Returns false if the map is full.
+pub(super) fn map_keys(
+    batch: BatchView<'_>,
+    start: Offset,
+    map: &mut OffsetMap,
+    transactions: &mut SeenTransactions,
+    scratch: &mut Scratch,
+) -> Result<bool, StorageError> {
+    if transactions.meet(&batch)? || batch.is_control() || batch.last_offset() < start {
+        map.covers(if batch.last_offset() >= start { batch.last_offset() } else { -1 });
+        return Ok(true);
+    }
+    let upgraded = upgrade(&batch)?;
+    let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
+    let records = scratch.unpacked.of(&batch, DecompressionLimit::for_stored(batch.bytes().len()))?;
+    scratch.probes.clear();
+    walk_keys(&batch, records, |record, _| {
+        let key = record.key.filter(|_| record.offset >= start);
+        scratch.probes.extend(key.map(|key| map.probe(key, record.offset)));
+    })?;
+    if let Err(full) = map.put_all(&scratch.probes) {
+        // A batch with more keys than the table takes would never be passed: this run ends inside it.
+        if let Some(last) = scratch.probes[..full].last().filter(|_| map.latest() < start) {
+            map.covers(last.offset);
+        }
+        return Ok(false);
+    }
+    map.covers(batch.last_offset());
+    Ok(true)
+}
+
 /// A batch that is not what was written must not be copied, and the one that is must not go for it.
 fn check(
     segment: &Segment,
@@ -377,7 +391,7 @@ fn check(
 }
 
 /// Compaction examines a message of format 0 or 1 as a batch of format 2, and writes it as one if it changes it.
-fn upgrade(batch: &BatchView<'_>) -> Result<Option<Bytes>, BatchError> {
+pub(super) fn upgrade(batch: &BatchView<'_>) -> Result<Option<Bytes>, BatchError> {
     batch.upgraded(DecompressionLimit::for_stored(batch.size()))
 }
 

@@ -21,6 +21,7 @@ mod plan;
 mod purged;
 mod replace;
 mod retain;
+mod stream;
 mod superseded;
 mod transactions;
 
@@ -28,6 +29,7 @@ pub use clean::{CleanStats, Cleaned, CleanerOptions};
 pub use plan::Cleanable;
 pub use purged::Purged;
 pub(super) use purged::PurgedFile;
+pub use stream::{CleanerPosition, StreamCleaner};
 
 #[cfg(test)]
 mod tests;

@@ -52,7 +52,7 @@ impl Log {
     ) -> Result<Option<Cleanable>, StorageError> {
         let options = self.options();
         let state = self.state.load();
-        let (true, Some(active)) = (options.compact, state.active()) else { return Ok(None) };
+        let (true, Some(active)) = (options.compact && !self.is_tiered(), state.active()) else { return Ok(None) };
         let fits = |offset: &Offset| (state.log_start..=state.end.offset).contains(offset);
         let known = cleaned_to.filter(fits);
         let first_dirty = known.unwrap_or(state.log_start);

@@ -10,7 +10,7 @@ use crate::format::txn_index::AbortedTransaction;
 use crate::producers::Producers;
 
 /// The state of transactions at one place of a log.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SeenTransactions {
     /// Not yet begun, by first offset.
     ahead: VecDeque<AbortedTransaction>,

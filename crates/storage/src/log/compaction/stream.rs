@@ -1,0 +1,111 @@
+//! Compaction of batches that the caller reads and writes, such as those of remote segments. The offset map and the
+//! rules are those of a local run.
+
+use std::ops::Range;
+
+use batch::{BatchView, Batches};
+use types::{Offset, TimestampMs};
+
+use super::super::Log;
+use super::clean::{CleanerOptions, map_keys, upgrade};
+use super::offset_map::OffsetMap;
+use super::retain::{Kept, Rules, Scratch};
+use super::transactions::SeenTransactions;
+use crate::error::StorageError;
+use crate::producers::LastRecords;
+use crate::remote_index::AbortedList;
+
+/// One run. It first takes the dirty batches for its offset map, and then filters all batches from the log start on.
+pub struct StreamCleaner {
+    map: OffsetMap,
+    dirty: Range<Offset>,
+    is_full: bool,
+    mapped: SeenTransactions,
+    producers: LastRecords,
+    now_ms: TimestampMs,
+    delete_retention_ms: i64,
+    keeps_from: Offset,
+}
+
+/// How far the filtering has come. A clone repeats it from there, with the same result.
+#[derive(Clone, Debug)]
+pub struct CleanerPosition(SeenTransactions);
+
+impl CleanerPosition {
+    /// The transaction index of the batches that were kept since the last call.
+    pub fn take_aborted(&mut self) -> AbortedList {
+        let mut list = AbortedList::default();
+        list.entries = self.0.take_left();
+        list
+    }
+}
+
+impl Log {
+    /// Starts a run. `aborted` covers the log from its start to the end of the dirty offsets. Tombstones and markers
+    /// stay from `keeps_from` on.
+    pub fn stream_cleaner(
+        &self,
+        dirty: Range<Offset>,
+        aborted: AbortedList,
+        keeps_from: Offset,
+        options: &CleanerOptions,
+    ) -> Result<(StreamCleaner, CleanerPosition), StorageError> {
+        let in_dirty = aborted.entries.iter().copied().filter(|entry| entry.last_offset >= dirty.start);
+        let cleaner = StreamCleaner {
+            map: OffsetMap::new(runtime::random_bytes(), options.dedupe_bytes, options.load_factor, dirty.clone()),
+            is_full: false,
+            mapped: SeenTransactions::new(in_dirty.collect()),
+            producers: self.with_writer(|open| Ok(open.producers.last_records()))?,
+            now_ms: self.clock.now_ms(),
+            delete_retention_ms: self.options.load().delete_retention_ms,
+            keeps_from: keeps_from.min(dirty.start),
+            dirty,
+        };
+        Ok((cleaner, CleanerPosition(SeenTransactions::new(aborted.entries))))
+    }
+}
+
+impl StreamCleaner {
+    /// Takes the next dirty batches, which the caller has checked. Returns false once the map is full.
+    pub fn map(&mut self, batches: &[u8]) -> Result<bool, StorageError> {
+        let mut scratch = Scratch::default();
+        for batch in Batches::stored(batches) {
+            self.is_full = self.is_full || !map_keys(batch?, self.dirty.start, &mut self.map, &mut self.mapped, &mut scratch)?;
+        }
+        Ok(!self.is_full)
+    }
+
+    /// Follows the last dirty batch. Returns the offset up to which the run cleans.
+    pub fn finish_map(&mut self) -> Offset {
+        if !self.is_full {
+            self.map.covers(self.dirty.end - 1);
+        }
+        self.map.latest() + 1
+    }
+
+    /// Returns what stays of the next batches. The batch that ends at `segment_end` stays at least as an empty one.
+    pub fn filter(&self, batches: &[u8], segment_end: Offset, position: &mut CleanerPosition) -> Result<Vec<u8>, StorageError> {
+        let rules = Rules {
+            map: &self.map,
+            producers: &self.producers,
+            first_uncleanable: segment_end,
+            now_ms: self.now_ms,
+            delete_retention_ms: self.delete_retention_ms,
+            keeps_from: self.keeps_from,
+            purged: 0.into(),
+            last_kept: None.into(),
+        };
+        let (mut scratch, mut output) = (Scratch::default(), Vec::new());
+        for batch in Batches::stored(batches) {
+            let batch = batch?;
+            let upgraded = upgrade(&batch)?;
+            let current = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
+            match rules.apply(&current, &mut position.0, &mut scratch)? {
+                Kept::Untouched => output.extend_from_slice(batch.bytes()),
+                Kept::Rewritten(_) => output.extend_from_slice(&scratch.output),
+                Kept::Nothing => {}
+            }
+        }
+        Ok(output)
+    }
+}

@@ -1,0 +1,233 @@
+//! A log whose oldest segments are in an object store.
+//!
+//! ```text
+//!    log start        local start      tiered end              log end
+//!  ──────┼────────────────┼────────────────┼──────────────────────┼
+//!        │  remote only   │  both          │  local only
+//! ```
+//!
+//! The leader epochs always reach back to the log start, because they select the remote segments.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use types::{Offset, TimestampMs};
+
+use super::replay::load_producers;
+use super::state::{LogState, Mark};
+use super::{Log, Removal};
+use crate::epochs::Epochs;
+use crate::error::StorageError;
+use crate::names;
+use crate::producers::Producers;
+use crate::remote_index::AbortedList;
+
+/// Each deletion takes an fsync, during which appends wait.
+const MAX_DELETED_AT_ONCE: usize = 4;
+
+/// Whether a log has remote segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Tiering {
+    /// It has none.
+    #[default]
+    Off,
+    /// Closed segments are copied, and only then deleted.
+    Copying,
+    /// `remote.log.copy.disable`: local segments expire as usual, once the remote ones have.
+    ReadOnly,
+}
+
+/// What a replica needs to start at an offset without the records before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StartState {
+    /// The offset.
+    pub offset: Offset,
+    /// The content of `leader-epoch-checkpoint` up to there.
+    pub epochs: Vec<u8>,
+    /// The content of a producer snapshot there.
+    pub producers: Vec<u8>,
+}
+
+/// A segment on the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LocalSegment {
+    /// From its base offset to that of the next.
+    pub offsets: Range<Offset>,
+    /// The bytes of its batches.
+    pub size: u64,
+    /// The bytes of all later segments.
+    pub newer_bytes: u64,
+    /// The time from which retention counts.
+    pub newest_ms: TimestampMs,
+    /// Appends go to it.
+    pub is_active: bool,
+}
+
+impl LogState {
+    pub(super) fn local_start(&self) -> Offset {
+        self.segments.first().map_or(self.end.offset, |first| first.base_offset).max(self.log_start)
+    }
+
+    fn out_of_range(&self, offset: Offset) -> StorageError {
+        StorageError::OffsetOutOfRange { offset, log_start: self.local_start(), log_end: self.end.offset }
+    }
+}
+
+impl Log {
+    /// Can the log start before its first segment?
+    #[inline]
+    pub fn is_tiered(&self) -> bool {
+        self.tiering.load(Ordering::Acquire) != Tiering::Off as u8
+    }
+
+    /// Do `retention.ms` and `retention.bytes` apply to the local segments?
+    pub(super) fn expires_locally(&self, state: &LogState) -> bool {
+        let is_read_only = self.tiering.load(Ordering::Acquire) == Tiering::ReadOnly as u8;
+        !self.is_tiered() || is_read_only && state.log_start == state.local_start()
+    }
+
+    /// Applies the topic's configuration. Without tiering, the log start moves up to the first segment.
+    pub fn set_tiering(&self, tiering: Tiering) {
+        if tiering != Tiering::Off {
+            return self.tiering.store(tiering as u8, Ordering::Release);
+        }
+        if self.is_tiered() || self.log_start_offset() < self.local_start_offset() {
+            let _writer = self.writer.lock();
+            let start = self.local_start_offset();
+            self.publish(|state, _| state.log_start = start);
+            if matches!(*self.epochs.read(), super::EpochsOnDemand::Loaded { .. }) {
+                // Loaded epochs cannot fail.
+                let _ = self.change_epochs(|epochs| ((), epochs.truncate_start(start)));
+            }
+            self.tiering.store(tiering as u8, Ordering::Release);
+        }
+    }
+
+    /// The first offset that can be read from the disk.
+    pub fn local_start_offset(&self) -> Offset {
+        self.state.peek(LogState::local_start)
+    }
+
+    /// The segment that holds this offset.
+    pub fn local_segment(&self, offset: Offset) -> Result<Option<LocalSegment>, StorageError> {
+        let state = self.state.load();
+        let Some(index) = state.floor(offset).filter(|_| offset < state.end.offset) else { return Ok(None) };
+        let (segment, next) = (&state.segments[index], state.segments.get(index + 1));
+        Ok(Some(LocalSegment {
+            offsets: segment.base_offset..next.map_or(state.end.offset, |next| next.base_offset),
+            size: state.size_of(index),
+            newer_bytes: (index + 1..state.segments.len()).map(|later| state.size_of(later)).sum(),
+            newest_ms: segment.newest_ms()?.unwrap_or(0),
+            is_active: next.is_none(),
+        }))
+    }
+
+    /// Is a compaction or a move between log directories running? No compaction starts on a tiered log.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.maintenance.is_locked()
+    }
+
+    /// Adds the aborted transactions whose markers have these offsets, until the list is complete.
+    pub fn collect_aborted(&self, markers: Range<Offset>, list: &mut AbortedList) -> Result<(), StorageError> {
+        let state = self.state.load();
+        let first = state.floor(markers.start).ok_or_else(|| state.out_of_range(markers.start))?;
+        for segment in &state.segments[first..] {
+            if segment.base_offset >= markers.end || list.is_complete() {
+                break;
+            }
+            list.extend(&segment.aborted()?, &markers);
+        }
+        // The index of a segment that was deleted meanwhile reads as empty.
+        self.state.peek(|now| now.floor(markers.start).map(drop).ok_or_else(|| now.out_of_range(markers.start)))
+    }
+
+    /// The state at the base offset of the segment that holds this offset.
+    pub fn start_state(&self, offset: Offset) -> Result<StartState, StorageError> {
+        let state = self.state.load();
+        let index = state.floor(offset).ok_or_else(|| state.out_of_range(offset))?;
+        let offset = state.segments[index].base_offset;
+        let stored = self.home.read_if_there(&names::file_name(offset, names::SNAPSHOT))?;
+        let producers = match stored.filter(|it| Producers::from_snapshot(it, offset, usize::MAX).is_ok()) {
+            Some(snapshot) => snapshot,
+            None => {
+                let (segments, end) = (state.segments[..index].into(), Mark::somewhere(offset));
+                let before = LogState { segments, end, log_start: offset, ..state.without_tail() };
+                let rebuilt = load_producers(&self.home, &before, self.options.load().max_producers)?;
+                if self.local_start_offset() != state.local_start() {
+                    return Err(state.out_of_range(offset));
+                }
+                rebuilt.to_snapshot()
+            }
+        };
+        let mut epochs = self.with_epochs(Epochs::clone)?;
+        epochs.truncate_end(offset);
+        Ok(StartState { offset, epochs: epochs.encode(), producers })
+    }
+
+    /// Drops all local records and continues at the state's offset. The records from `log_start` up to there must be
+    /// in the object store. If this is interrupted, the log is empty at its checkpointed start.
+    pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
+        let (offset, name) = (start.offset, names::file_name(start.offset, names::SNAPSHOT));
+        let invalid = |reason: String| StorageError::Damaged { path: self.home.file(&name), position: 0, reason };
+        let mut producers = Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
+        let mut epochs = Epochs::decode(&start.epochs).map_err(invalid)?;
+        if offset < 0 {
+            return Err(self.state.load().out_of_range(offset));
+        }
+        self.reopening_after_failure(|open| {
+            let log_start = if self.is_tiered() { log_start.clamp(0, offset) } else { offset };
+            epochs.truncate_start(log_start);
+            epochs.truncate_end(offset);
+            self.remove_all(open, log_start)?;
+            self.home.sync_names()?;
+            self.home.write(&name, &start.producers, true)?;
+            self.home.write(names::EPOCHS, &epochs.encode(), true)?;
+            // Nothing is published before the last step that a full disk can fail.
+            let segment = crate::segment::Segment::create(self.home.clone(), offset)?;
+            self.change_epochs(|own| (*own = epochs, true))?;
+            self.publish(|state, transactions| {
+                state.end = Mark::somewhere(offset);
+                state.high_watermark = state.end;
+                transactions.reset(producers.open_transactions().map(|(first_offset, _)| first_offset));
+            });
+            open.active = self.activate(segment, |segments, segment| segments.push(segment))?;
+            producers.snapshots.insert(offset);
+            open.producers = producers;
+            self.count_memory(open);
+            self.home.sync_names()?;
+            self.synced.store(offset, Ordering::Release);
+            self.recovery_point.store(offset, Ordering::Release);
+            Ok(())
+        })
+    }
+
+    /// Deletes the first few of the closed segments that end by this offset, and keeps the log start. The caller has
+    /// checked that the object store has them, when [`Log::truncation_count`] had this value.
+    pub fn delete_local_before(&self, offset: Offset, truncations: u64) -> Result<Option<Removal>, StorageError> {
+        // A segment that a power failure brings back must be complete.
+        self.sync_up_to(offset)?;
+        self.seal_before(offset)?;
+        self.with_writer(|open| {
+            if !self.is_tiered() || self.truncation_count() != truncations {
+                return Ok(None);
+            }
+            self.write_epochs(true)?;
+            let (state, mut paths) = (self.state.load(), Vec::new());
+            let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
+            for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
+                self.home.sync_file(&pair[1].name(names::SNAPSHOT))?;
+                // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
+                self.home.sync_names()?;
+                open.producers.snapshots.remove(&pair[0].base_offset);
+                let marked = pair[0].mark_deleted(false);
+                self.publish(|state, _| state.segments = state.segments[1..].into());
+                paths.extend(marked?.iter().map(|name| self.home.file(name)));
+            }
+            self.count_memory(open);
+            let delay_ms = self.options.load().file_delete_delay_ms;
+            Ok((!paths.is_empty()).then(|| Removal::new(self.home.disk.clone(), self.home.health(), paths, delay_ms)))
+        })
+    }
+}

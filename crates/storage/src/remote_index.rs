@@ -1,0 +1,136 @@
+//! The indexes of a segment that is not on the disk. They have the formats of the files beside a local segment.
+
+use std::ops::Range;
+
+use batch::{BatchError, Batches};
+use bytes::Bytes;
+use types::{Offset, TimestampMs};
+
+use crate::format::index::{self, OffsetEntry, TimeEntry};
+use crate::format::txn_index::{self, AbortedTransaction};
+use crate::log::StartState;
+use crate::segment::MemoryIndex;
+
+/// The bytes between two entries. A reader downloads far more at once, so denser indexes would only take memory.
+const INTERVAL: u32 = 64 * 1024;
+
+/// Builds the indexes of a segment from its batches.
+#[derive(Debug)]
+pub struct IndexBuilder {
+    base_offset: Offset,
+    position: u64,
+    index: MemoryIndex,
+}
+
+impl IndexBuilder {
+    /// For a segment with this base offset.
+    pub fn new(base_offset: Offset) -> IndexBuilder {
+        IndexBuilder { base_offset, position: 0, index: MemoryIndex::default() }
+    }
+
+    /// Takes the next whole batches.
+    pub fn add(&mut self, batches: &[u8]) -> Result<(), BatchError> {
+        for batch in Batches::stored(batches) {
+            let batch = batch?;
+            self.index.add(self.base_offset, self.position, &batch, INTERVAL);
+            self.position += batch.size() as u64;
+        }
+        Ok(())
+    }
+
+    /// The offset index, the time index, the producer snapshot, the leader epochs and the transaction index.
+    pub fn finish(mut self, end: StartState, aborted: &AbortedList) -> [Bytes; 5] {
+        self.index.add_largest();
+        let (offsets, times) = (index::encode(&self.index.offsets), index::encode(&self.index.times));
+        [offsets, times, end.producers, end.epochs, txn_index::encode(&aborted.entries)].map(Bytes::from)
+    }
+}
+
+/// The decoded indexes of a segment.
+#[derive(Debug)]
+pub struct RemoteIndex {
+    base_offset: Offset,
+    offsets: Vec<OffsetEntry>,
+    times: Vec<TimeEntry>,
+    aborted: Vec<AbortedTransaction>,
+}
+
+impl RemoteIndex {
+    /// Reads the parts in the order of [`IndexBuilder::finish`].
+    pub fn decode(base_offset: Offset, [offsets, times, _, _, aborted]: &[Bytes; 5]) -> Result<RemoteIndex, String> {
+        if aborted.len() % txn_index::ENTRY_LENGTH != 0 {
+            return Err("the transaction index ends inside an entry".to_owned());
+        }
+        let (mut offsets, times) = (index::decode::<OffsetEntry>(offsets), index::decode::<TimeEntry>(times));
+        offsets.dedup_by(|entry, kept| entry.position - kept.position < INTERVAL);
+        offsets.shrink_to_fit();
+        let times = times.iter().copied().step_by((times.len() / (offsets.len() + 1)).max(1)).collect();
+        Ok(RemoteIndex { base_offset, offsets, times, aborted: txn_index::decode(aborted, base_offset)? })
+    }
+
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.offsets) + size_of_val(&*self.times) + size_of_val(&*self.aborted)
+    }
+
+    /// The position of a batch that ends before this offset, or 0.
+    pub fn position_before(&self, offset: Offset) -> u32 {
+        let count = self.offsets.partition_point(|entry| i64::from(entry.relative_offset) < offset - self.base_offset);
+        self.offsets[..count].last().map_or(0, |entry| entry.position)
+    }
+
+    /// An offset before which every record is older than this.
+    pub fn offset_before(&self, timestamp: TimestampMs) -> Offset {
+        let count = self.times.partition_point(|entry| entry.timestamp < timestamp);
+        self.base_offset.saturating_add(self.times[..count].last().map_or(0, |entry| entry.relative_offset.into()))
+    }
+
+    /// Adds the aborted transactions whose markers have these offsets.
+    pub fn collect_aborted(&self, markers: Range<Offset>, list: &mut AbortedList) {
+        list.extend(&self.aborted, &markers);
+    }
+}
+
+/// The aborted transactions that overlap a range of offsets. It is filled in the order of their markers, which can be
+/// many segments later.
+#[derive(Clone, Debug, Default)]
+pub struct AbortedList {
+    offsets: Range<Offset>,
+    pub(crate) entries: Vec<AbortedTransaction>,
+    is_complete: bool,
+}
+
+impl AbortedList {
+    /// An empty list for these offsets.
+    pub fn new(offsets: Range<Offset>) -> AbortedList {
+        AbortedList { offsets, ..AbortedList::default() }
+    }
+
+    pub(crate) fn extend(&mut self, index: &[AbortedTransaction], markers: &Range<Offset>) {
+        let first = index.partition_point(|entry| entry.last_offset < markers.start.max(self.offsets.start));
+        for entry in &index[first..] {
+            if self.is_complete || entry.last_offset >= markers.end {
+                break;
+            }
+            self.entries.extend((entry.first_offset < self.offsets.end).then_some(*entry));
+            self.is_complete = entry.last_stable_offset >= self.offsets.end;
+        }
+    }
+
+    /// No later marker can belong to the list.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// It has no transaction.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The producer id and the first offset of each transaction, by first offset.
+    pub fn for_fetch(&self) -> Vec<(i64, Offset)> {
+        let mut aborted: Vec<_> = self.entries.iter().map(|entry| (entry.producer_id, entry.first_offset)).collect();
+        aborted.sort_unstable_by_key(|&(_, first_offset)| first_offset);
+        aborted
+    }
+}
