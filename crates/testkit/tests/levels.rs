@@ -9,7 +9,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime"]),
     (1, &["wire", "batch", "config", "observe", "machine"]),
     (2, &["records", "security", "tls", "http-client", "streams-plan"]),
-    (3, &["quorum", "metadata", "replication", "groups", "transactions", "shares", "storage", "store", "net", "oauth"]),
+    (3, &["quorum", "metadata", "replication", "groups", "transactions", "shares", "tiering", "storage", "store", "net", "oauth"]),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health"]),
     (6, &["broker", "streams", "registry", "connect-api", "planner"]),
@@ -37,6 +37,7 @@ const PURE: &[&str] = &[
     "groups",
     "transactions",
     "shares",
+    "tiering",
 ];
 
 fn dependencies(manifest: &Path) -> Vec<String> {

@@ -1,0 +1,230 @@
+//! The remote part of one replica's log.
+//!
+//! Segments overlap, because replicas roll at different offsets and compaction writes new versions. After an unclean
+//! election, only a prefix of a segment may belong to the log. The chain selects one segment for each offset.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
+use std::sync::Arc;
+
+use types::{LeaderEpoch, Offset, TimestampMs};
+
+use crate::Segment;
+
+/// The offsets that are read from one segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// The segment.
+    pub segment: Arc<Segment>,
+    /// The first offset.
+    pub start: Offset,
+    /// The offset after the last.
+    pub end: Offset,
+}
+
+impl Piece {
+    /// Does it end with its segment? The segment's producer snapshot then describes the log at that offset.
+    pub fn is_whole(&self) -> bool {
+        self.end == self.segment.end
+    }
+
+    /// Its fraction of the segment's bytes, estimated from the offsets.
+    pub fn size(&self) -> u64 {
+        self.size_below(self.end)
+    }
+
+    fn size_below(&self, offset: Offset) -> u64 {
+        let offsets = (offset.clamp(self.start, self.end) - self.start) as u128;
+        (u128::from(self.segment.size) * offsets / (self.segment.end - self.segment.start) as u128) as u64
+    }
+}
+
+/// Sorted, disjoint pieces of finished segments. There can be gaps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Chain {
+    pieces: Vec<Piece>,
+    /// The ranges without a gap.
+    covered: Vec<Range<Offset>>,
+    history: Vec<(LeaderEpoch, Offset)>,
+    log: Range<Offset>,
+    rewritten_end: Offset,
+    exceeds_log: bool,
+}
+
+impl Chain {
+    /// Selects the segments for a log with these leader epochs and offsets.
+    pub fn new(
+        segments: impl IntoIterator<Item = Arc<Segment>>,
+        history: &[(LeaderEpoch, Offset)],
+        log: Range<Offset>,
+    ) -> Chain {
+        let mut chain = Chain { history: history.to_vec(), log, ..Chain::default() };
+        let mut candidates = Vec::new();
+        for segment in segments {
+            let Range { start, end } = chain.valid_part(&segment);
+            chain.exceeds_log |= segment.end > chain.log.end;
+            candidates.extend((start < end).then_some(Piece { segment, start, end }));
+        }
+        candidates.sort_by_key(|piece| (piece.start, Reverse(piece.end), piece.segment.id));
+        // Within a generation the earliest segment wins, so that each is used up to its end.
+        let (mut open, mut next, mut offset) = (BinaryHeap::new(), 0, chain.log.start);
+        loop {
+            while let Some(piece) = candidates.get(next).filter(|piece| piece.start <= offset) {
+                open.push((piece.segment.generation, Reverse(next)));
+                next += 1;
+            }
+            let next_start = candidates.get(next).map(|piece| piece.start);
+            match (open.peek().map(|&(_, Reverse(index))| &candidates[index]), next_start) {
+                (Some(best), _) if best.end <= offset => _ = open.pop(),
+                (Some(best), _) => {
+                    let end = best.end.min(next_start.unwrap_or(Offset::MAX));
+                    chain.push(Piece { segment: best.segment.clone(), start: offset, end });
+                    offset = end;
+                }
+                (None, Some(start)) => offset = start,
+                (None, None) => break,
+            }
+        }
+        chain.pieces.shrink_to_fit();
+        chain
+    }
+
+    fn push(&mut self, piece: Piece) {
+        if piece.segment.cleaned_to > 0 {
+            self.rewritten_end = piece.end;
+        }
+        match self.covered.last_mut().filter(|last| last.end == piece.start) {
+            Some(last) => last.end = piece.end,
+            None => self.covered.push(piece.start..piece.end),
+        }
+        match self.pieces.last_mut().filter(|last| last.segment.id == piece.segment.id) {
+            Some(last) => last.end = piece.end,
+            None => self.pieces.push(piece),
+        }
+    }
+
+    /// The offsets at which a segment has the log's records. Two logs with the same epoch at one offset are equal up
+    /// to that offset.
+    pub(crate) fn valid_part(&self, segment: &Segment) -> Range<Offset> {
+        let common_end = |(index, &(epoch, start)): (usize, &(LeaderEpoch, Offset))| {
+            let own = self.history.binary_search_by_key(&epoch, |entry| entry.0).ok()?;
+            let own_end = self.history.get(own + 1).map_or(Offset::MAX, |next| next.1);
+            let end = segment.epochs.get(index + 1).map_or(segment.end, |next| next.1).min(own_end).min(segment.end);
+            (start.max(self.history[own].1) < end).then_some(end)
+        };
+        // The history starts late if its file was lost, or if the oldest batches have no epoch.
+        let precedes = |&(epoch, start): &(LeaderEpoch, Offset)| segment.end <= start && segment.last_epoch() <= Some(epoch);
+        let end = match self.history.first().is_none_or(precedes) {
+            true => segment.end,
+            false => segment.epochs.iter().enumerate().rev().find_map(common_end).unwrap_or(segment.start),
+        };
+        segment.start.max(self.log.start)..end.min(self.log.end)
+    }
+
+    /// All pieces.
+    pub fn pieces(&self) -> &[Piece] {
+        &self.pieces
+    }
+
+    /// The pieces that end after this offset.
+    pub fn from(&self, offset: Offset) -> &[Piece] {
+        &self.pieces[self.pieces.partition_point(|piece| piece.end <= offset)..]
+    }
+
+    /// The pieces that have any of these offsets.
+    pub fn within(&self, offsets: Range<Offset>) -> &[Piece] {
+        let from = if offsets.is_empty() { &[] } else { self.from(offsets.start) };
+        &from[..from.partition_point(|piece| piece.start < offsets.end)]
+    }
+
+    /// The first offset at or after this one that no piece has.
+    pub fn covered_from(&self, offset: Offset) -> Offset {
+        let range = self.covered.get(self.covered.partition_point(|range| range.end <= offset));
+        range.filter(|range| range.start <= offset).map_or(offset, |range| range.end)
+    }
+
+    /// The lowest offset from which the pieces reach this one without a gap.
+    pub fn covered_until(&self, offset: Offset) -> Offset {
+        self.covered.iter().find(|range| range.contains(&(offset - 1))).map_or(offset, |range| range.start)
+    }
+
+    /// The offsets of the log for which it was made.
+    pub fn log(&self) -> &Range<Offset> {
+        &self.log
+    }
+
+    /// The leader epochs of that log.
+    pub fn history(&self) -> &[(LeaderEpoch, Offset)] {
+        &self.history
+    }
+
+    /// Is it still right after appends have given the log these offsets?
+    pub fn fits(&self, log: &Range<Offset>) -> bool {
+        self.log.start == log.start && (self.log.end == log.end || !self.exceeds_log)
+    }
+
+    /// The end of what compaction has rewritten. Local records below it are outdated.
+    pub fn rewritten_end(&self) -> Offset {
+        self.rewritten_end
+    }
+
+    /// The first offset whose key compaction has not seen.
+    pub fn first_dirty(&self) -> Offset {
+        match self.pieces.iter().find(|piece| piece.segment.cleaned_to < piece.end) {
+            Some(piece) => piece.segment.cleaned_to.max(piece.start),
+            None => self.pieces.last().map_or(self.log.start, |last| last.end),
+        }
+    }
+
+    /// The bytes below an offset.
+    pub fn size_below(&self, offset: Offset) -> u64 {
+        self.pieces.iter().map(|piece| piece.size_below(offset)).sum()
+    }
+
+    /// Do segments of at least this generation have all of these offsets, from the log start on?
+    pub(crate) fn covers(&self, offsets: Range<Offset>, generation: u64) -> bool {
+        let offsets = offsets.start.max(self.log.start)..offsets.end;
+        self.covered_from(offsets.start) >= offsets.end
+            && self.within(offsets).iter().all(|piece| u64::from(piece.segment.generation) >= generation)
+    }
+
+    /// Do higher generations have all of the segment's records in this log?
+    pub(crate) fn shadows(&self, segment: &Segment) -> bool {
+        let offsets = self.valid_part(segment);
+        !offsets.is_empty() && self.covers(offsets, u64::from(segment.generation) + 1)
+    }
+
+    /// The log start offset after retention: the oldest pieces go while they are older than `oldest_ms`, or fit into
+    /// the bytes by which the log is too large. A piece after a gap says nothing about the records in the gap.
+    pub fn retained_from(&self, oldest_ms: TimestampMs, mut excess_bytes: u64, local_start: Offset) -> Offset {
+        let mut start = self.log.start;
+        for piece in &self.pieces {
+            let is_excess = excess_bytes > 0 && excess_bytes >= piece.size();
+            if piece.start > start.max(local_start) || !(is_excess || piece.segment.max_timestamp < oldest_ms) {
+                break;
+            }
+            (start, excess_bytes) = (piece.end, excess_bytes.saturating_sub(piece.size()));
+        }
+        start
+    }
+}
+
+/// The newest history of leader epochs in these segments. An epoch cuts off all lower ones at its first offset.
+pub fn history_of(segments: &[Arc<Segment>]) -> Vec<(LeaderEpoch, Offset)> {
+    let mut starts = BTreeMap::<LeaderEpoch, Offset>::new();
+    for &(epoch, start) in segments.iter().flat_map(|segment| segment.epochs.iter()) {
+        starts.entry(epoch).and_modify(|known| *known = start.min(*known)).or_insert(start);
+    }
+    // An epoch that a segment skips belongs to a discarded history, unless a still higher epoch continues it.
+    let pairs = segments.iter().flat_map(|segment| segment.epochs.windows(2));
+    let previous: BTreeMap<_, _> = pairs.map(|pair| (pair[1].0, pair[0].0)).collect();
+    let mut history: Vec<(LeaderEpoch, Offset)> = Vec::new();
+    for (epoch, start) in starts.into_iter().rev() {
+        if history.last().is_none_or(|next| start < next.1 && previous.get(&next.0).is_none_or(|&it| epoch <= it)) {
+            history.push((epoch, start));
+        }
+    }
+    history.reverse();
+    history
+}

@@ -1,0 +1,153 @@
+//! `.rsm-manifest`: the JSON object that describes a segment's other two objects, in the format of Aiven's plug-in.
+//!
+//! That plug-in fails on an unknown field, except within `remoteLogSegmentMetadata`, which it writes but never parses.
+//! Vltava keeps its checksums and the segment's generation there, in the field `vltava`. The CRC of a batch covers
+//! neither its offset nor the transaction index.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde_json::Value;
+use types::Uuid;
+
+use crate::{Author, CHUNK_BYTES, ChunkChecksums, Chunks, FormatError, PartitionId, Segment};
+
+/// The ending of a manifest's name. It is written last and deleted first.
+pub const MANIFEST_SUFFIX: &str = ".rsm-manifest";
+/// The size limit of a manifest.
+pub const MAX_MANIFEST_BYTES: u64 = 2 * 1024 * 1024;
+/// The size limit of an `.indexes` object.
+pub const MAX_INDEXES_BYTES: u64 = 256 * 1024 * 1024;
+
+const SECTION_NAMES: [&str; 5] = ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];
+/// Starts the last field, which has the CRC-32C of the text before it.
+const CRC_FIELD: &str = r#","manifestCrc":"#;
+
+/// The content of Kafka's files in an `.indexes` object: the offset index, the time index, the producer snapshot, the
+/// leader epochs and the transaction index.
+pub type Sections = [Bytes; 5];
+
+/// A decoded manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// The segment's partition.
+    pub partition: PartitionId,
+    /// The segment.
+    pub segment: Segment,
+    /// The layout of its `.log` object.
+    pub chunks: Chunks,
+    sections: [Range<usize>; 5],
+    indexes_crc: Option<u32>,
+}
+
+impl Manifest {
+    /// Returns the `.indexes` object and the manifest of an uploaded segment.
+    pub fn encode(
+        partition: &PartitionId,
+        segment: &Segment,
+        author: &Author,
+        checksums: ChunkChecksums,
+        sections: &Sections,
+    ) -> (Bytes, Bytes) {
+        let (indexes, mut position) = (sections.concat(), 0);
+        let sections = list(SECTION_NAMES.iter().zip(sections).map(|(name, section)| {
+            position += section.len();
+            match (*name, section.len()) {
+                ("transaction", 0) => format!(r#""{name}":null"#),
+                (_, size) => format!(r#""{name}":{{"position":{},"size":{size}}}"#, position - size),
+            }
+        }));
+        let Segment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
+        let (last_offset, last_chunk) = (segment.end - 1, size.checked_sub(1).map_or(0, |last| last % CHUNK_BYTES + 1));
+        let (topic, topic_id, number) = (Value::from(&*partition.topic), partition.topic_id, partition.partition);
+        let epochs = list(segment.epochs.iter().map(|(epoch, start)| format!(r#""{epoch}":{start}"#)));
+        let (chunk_crcs, indexes_crc) = (list(checksums.finish().iter().map(u32::to_string)), crc_fast::crc32_iscsi(&indexes));
+        let Author { broker, now_ms, .. } = author;
+        let text = [
+            format!(r#"{{"version":"1","chunkIndex":{{"type":"fixed","originalChunkSize":{CHUNK_BYTES},"#),
+            format!(r#""originalFileSize":{size},"transformedChunkSize":{CHUNK_BYTES},"#),
+            format!(r#""finalTransformedChunkSize":{last_chunk}}},"segmentIndexes":{{{sections}}},"compression":false,"#),
+            format!(r#""remoteLogSegmentMetadata":{{"remoteLogSegmentId":{{"topicIdPartition":{{"topicId":"{topic_id}","#),
+            format!(r#""topicPartition":{{"topic":{topic},"partition":{number}}}}},"id":"{id}"}},"#),
+            format!(r#""startOffset":{start},"endOffset":{last_offset},"maxTimestampMs":{max_timestamp},"#),
+            format!(r#""brokerId":{broker},"eventTimestampMs":{now_ms},"segmentLeaderEpochs":{{{epochs}}},"#),
+            format!(r#""vltava":{{"generation":{generation},"cleanedTo":{cleaned_to},"#),
+            format!(r#""indexesCrc":{indexes_crc},"chunkCrcs":[{chunk_crcs}]"#),
+        ]
+        .concat();
+        (indexes.into(), format!("{text}{CRC_FIELD}{}}}}}}}", crc_fast::crc32_iscsi(text.as_bytes())).into())
+    }
+
+    /// Reads a manifest of Vltava or of Aiven's plug-in.
+    pub fn decode(content: &[u8]) -> Result<Manifest, FormatError> {
+        let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
+        let json: Value = serde_json::from_str(text).map_err(|error| FormatError(error.to_string()))?;
+        let own = &json["remoteLogSegmentMetadata"]["vltava"];
+        let crc = text.rsplit_once(CRC_FIELD).map(|(before, _)| crc_fast::crc32_iscsi(before.as_bytes()));
+        if crc != number(&own["manifestCrc"]) || crc.is_none() != own.is_null() {
+            return Err("wrong checksum".into());
+        }
+        if !json["encryption"].is_null() {
+            return Err("Aiven's plug-in has encrypted the segment, which is not supported".into());
+        }
+        parse(&json).ok_or_else(|| "it is not a manifest of version 1".into())
+    }
+
+    /// Checks and splits the `.indexes` object.
+    pub fn sections(&self, indexes: &Bytes) -> Result<Sections, FormatError> {
+        let end = self.sections.iter().map(|section| section.end).max();
+        if end != Some(indexes.len()) || self.indexes_crc.is_some_and(|crc| crc != crc_fast::crc32_iscsi(indexes)) {
+            return Err("wrong length or checksum".into());
+        }
+        Ok(self.sections.clone().map(|section| indexes.slice(section)))
+    }
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(",")
+}
+
+fn number<T: TryFrom<i64>>(value: &Value) -> Option<T> {
+    value.as_i64()?.try_into().ok()
+}
+
+fn uuid(value: &Value) -> Option<Uuid> {
+    value.as_str()?.parse().ok()
+}
+
+fn parse(json: &Value) -> Option<Manifest> {
+    let (index, metadata) = (&json["chunkIndex"], &json["remoteLogSegmentMetadata"]);
+    let (own, named) = (&metadata["vltava"], &metadata["remoteLogSegmentId"]["topicIdPartition"]);
+    let size = u32::try_from(number::<i32>(&index["originalFileSize"])?).ok()?;
+    let chunks = match json["compression"].as_bool()? {
+        true => Chunks::compressed(size, number(&index["originalChunkSize"])?, index["transformedChunks"].as_str()?)?,
+        false => Chunks::plain(size, own["chunkCrcs"].as_array().map(|all| all.iter().filter_map(number).collect())),
+    };
+    let mut sections: [Range<usize>; 5] = Default::default();
+    for (section, name) in sections.iter_mut().zip(SECTION_NAMES) {
+        let entry = &json["segmentIndexes"][name];
+        if name != "transaction" || !entry.is_null() {
+            let position: usize = number(&entry["position"])?;
+            *section = position..position.checked_add(number(&entry["size"])?)?;
+        }
+    }
+    let epochs = metadata["segmentLeaderEpochs"].as_object()?.iter();
+    let mut epochs: Box<[(i32, i64)]> = epochs.map(|(epoch, start)| epoch.parse().ok().zip(start.as_i64())).collect::<Option<_>>()?;
+    epochs.sort_unstable();
+    let segment = Segment {
+        id: uuid(&metadata["remoteLogSegmentId"]["id"])?,
+        start: metadata["startOffset"].as_i64()?,
+        end: metadata["endOffset"].as_i64()?.checked_add(1)?,
+        size,
+        max_timestamp: metadata["maxTimestampMs"].as_i64()?,
+        epochs,
+        has_aborted: !sections[4].is_empty(),
+        generation: number(&own["generation"]).unwrap_or(0),
+        cleaned_to: number(&own["cleanedTo"]).unwrap_or(0),
+        location: None,
+    };
+    let (topic, partition) = (named["topicPartition"]["topic"].as_str()?, number(&named["topicPartition"]["partition"])?);
+    let (partition, indexes_crc) = (PartitionId::new(topic, uuid(&named["topicId"])?, partition), number(&own["indexesCrc"]));
+    (json["version"] == "1" && segment.is_valid()).then_some(Manifest { partition, segment, chunks, sections, indexes_crc })
+}
