@@ -5,7 +5,6 @@ use std::fmt::Write;
 use connect_api::{Config, ConfigError, DatePattern, Error, Record, Result, SinkRecord, Value};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use object_store::path::Path;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -189,7 +188,12 @@ fn check_locale(format: &str, config: &Config) -> Result<(), ConfigError> {
 }
 
 fn checked_path(key: &str, path: &str) -> Result<String, ConfigError> {
-    Path::parse(path).map(String::from).map_err(|error| ConfigError::new(key, error))
+    let path = path.strip_prefix('/').unwrap_or(path);
+    let name = path.strip_suffix('/').unwrap_or(path);
+    if path.is_empty() || store::is_valid_name(name) {
+        return Ok(name.to_owned());
+    }
+    Err(ConfigError::new(key, "use a path without `//`, `.`, `..` and control characters"))
 }
 
 /// A field of the value. Dots select nested fields, unless a field has the whole name.

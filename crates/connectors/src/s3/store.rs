@@ -1,174 +1,140 @@
 //! The client of the bucket.
 
-use std::error::Error as _;
 use std::time::Duration;
 
+use bytes::Bytes;
 use connect_api::{Config, ConfigError, Error, Result};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::path::Path;
-use object_store::{ClientConfigKey, ClientOptions, ObjectStore, PutOptions, PutPayload, RetryConfig, TagSet};
 use reqwest::Url;
-use reqwest::header::{HeaderMap, HeaderName};
+use store::{ErrorKind, StoreConfig, StoreProvider};
+use tokio::runtime::Handle;
 
 /// The limit on one upload.
-const UPLOAD_TIMEOUT: &str = "15 min";
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The limit on the request that checks a configuration.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A finished object.
 pub(super) struct Object {
     pub name: String,
-    pub content: PutPayload,
+    pub content: Vec<Bytes>,
     pub first_offset: i64,
     pub last_offset: i64,
     pub records: usize,
 }
 
 pub(super) struct Store {
-    client: AmazonS3,
+    client: store::Store,
     writes_tags: bool,
 }
 
 impl Store {
     pub(super) fn new(config: &Config) -> Result<Store, ConfigError> {
-        let client = client(config, config.count("s3.part.retries"))?;
+        let client = client(config, config.count("s3.part.retries"), UPLOAD_TIMEOUT)?;
         Ok(Store { client, writes_tags: config.flag("s3.object.tagging") })
     }
 
     /// Finds a wrong address, bucket or key by listing an unused prefix. The sink needs no permission to list.
     pub(super) async fn check(config: &Config) -> Result<(), ConfigError> {
-        let client = client(config, 0)?;
+        let client = client(config, 0, CHECK_TIMEOUT)?;
         if config.get("store.url").or(config.get("aws.access.key.id")).is_none() {
             return Ok(());
         }
-        let prefix = Path::from("vltava-configuration-check");
-        let reason = match tokio::time::timeout(CHECK_TIMEOUT, client.list_with_delimiter(Some(&prefix))).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => describe(&error),
-            Err(_) => format!("no response within {CHECK_TIMEOUT:?}"),
-        };
+        let Err(error) = client.list_directories("vltava-configuration-check").await else { return Ok(()) };
         let known = [
             ("NoSuchBucket", "s3.bucket.name", "the bucket does not exist; create it first"),
             ("InvalidAccessKeyId", "aws.access.key.id", "the store does not know this access key"),
             ("SignatureDoesNotMatch", "aws.secret.access.key", "the secret key does not match the access key"),
             ("AuthorizationHeaderMalformed", "s3.region", "the bucket is in another region"),
         ];
-        match known.iter().find(|(code, ..)| reason.contains(code)) {
+        match known.iter().find(|(code, ..)| error.code() == *code) {
             Some((_, key, message)) => Err(ConfigError::new(*key, message)),
-            None if reason.contains("AccessDenied") => Ok(()),
+            None if error.code() == "AccessDenied" => Ok(()),
             None => {
                 let key = if config.get("store.url").is_some() { "store.url" } else { "s3.region" };
-                Err(ConfigError::new(key, format!("cannot reach the bucket: {reason}")))
+                Err(ConfigError::new(key, format!("cannot reach the bucket: {}", error.problem())))
             }
         }
     }
 
     pub(super) async fn upload(&self, object: &Object) -> Result<()> {
-        let mut tags = TagSet::default();
-        if self.writes_tags {
-            tags.push("startOffset", &object.first_offset.to_string());
-            tags.push("endOffset", &object.last_offset.to_string());
-            tags.push("recordCount", &object.records.to_string());
-        }
-        let path = Path::parse(&object.name).map_err(Error::failed)?;
-        let options = PutOptions { tags, ..PutOptions::default() };
-        let Err(error) = self.client.put_opts(&path, object.content.clone(), options).await else { return Ok(()) };
-        let reason = describe(&error);
-        let is_passing = matches!(error, object_store::Error::Generic { .. }) && !reason.contains("400 Bad Request");
-        let message = format!("cannot upload {}: {reason}", object.name);
-        Err(if is_passing { Error::retriable(message) } else { Error::failed(message) })
+        let tags = [
+            ("startOffset", object.first_offset.to_string()),
+            ("endOffset", object.last_offset.to_string()),
+            ("recordCount", object.records.to_string()),
+        ];
+        let tags = if self.writes_tags { &tags[..] } else { &[] };
+        let name = object.name.strip_prefix('/').unwrap_or(&object.name);
+        // The store's remedies name a node's keys, so only the problem is reported.
+        self.client.put_tagged(name, object.content.clone(), tags).await.map_err(|error| match error.kind() {
+            ErrorKind::Unavailable => Error::retriable(error.problem()),
+            _ => Error::failed(error.problem()),
+        })
     }
 }
 
-/// The message with the innermost cause, which the library leaves out for connection errors.
-fn describe(error: &object_store::Error) -> String {
-    let text = error.to_string();
-    let cause = std::iter::successors(error.source(), |cause| (*cause).source()).last().map(ToString::to_string);
-    match cause.filter(|cause| !text.contains(cause)) {
-        Some(cause) => format!("{text}: {cause}"),
-        None => text,
-    }
-}
-
-fn client(config: &Config, max_retries: usize) -> Result<AmazonS3, ConfigError> {
-    let bucket = host_part(config, "s3.bucket.name")?;
+fn client(config: &Config, retries: usize, timeout: Duration) -> Result<store::Store, ConfigError> {
+    let mut store = StoreConfig::new(StoreProvider::S3, host_part(config, "s3.bucket.name")?, "");
+    (store.retries, store.timeout) = (retries, timeout);
+    set_credentials(&mut store, config)?;
+    store.region = Some(host_part(config, "s3.region")?.to_owned());
     let is_virtual = !config.flag("s3.path.style.access.enabled");
-    let mut builder = with_encryption(with_acl(with_credentials(config)?, config)?, config)?
-        .with_bucket_name(bucket)
-        .with_region(host_part(config, "s3.region")?)
-        .with_virtual_hosted_style_request(is_virtual)
-        .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), UPLOAD_TIMEOUT)
-        .with_retry(RetryConfig { max_retries, ..RetryConfig::default() });
     if let Some(mut url) = url(config, "store.url")? {
         if is_virtual {
-            let host = format!("{bucket}.{}", url.host_str().unwrap_or_default());
+            let host = format!("{}.{}", store.bucket, url.host_str().unwrap_or_default());
             let invalid = |_| ConfigError::new("s3.path.style.access.enabled", "set it to true for this store.url");
             url.set_host(Some(&host)).map_err(invalid)?;
         }
-        builder = builder.with_endpoint(url.as_str().trim_end_matches('/'));
-        if url.scheme() == "http" {
-            // The client would fail without a system trust store, which a minimal image lacks.
-            let no_roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
-            builder = builder.with_allow_http(true).with_config(no_roots, "true");
-        }
+        store.endpoint = Some(url.as_str().trim_end_matches('/').to_owned());
     }
-    if config.flag("s3.send.digest") {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
-    }
-    if let Some(proxy) = url(config, "s3.proxy.url")? {
-        builder = builder.with_proxy_url(proxy);
-    }
-    builder.build().map_err(|error| ConfigError::new("s3.bucket.name", describe(&error)))
+    let proxy = url(config, "s3.proxy.url")?;
+    // `private` is S3's default.
+    let acl = config.get("s3.acl.canned").filter(|acl| *acl != "private");
+    let options = [
+        ("virtual_hosted_style_request", Some(if is_virtual { "true" } else { "false" })),
+        ("checksum_algorithm", config.flag("s3.send.digest").then_some("sha256")),
+        ("proxy_url", proxy.as_ref().map(Url::as_str)),
+        ("acl", acl.map(|acl| header_value("s3.acl.canned", acl)).transpose()?),
+        ("server_side_encryption", encryption(config)?),
+        ("sse_kms_key_id", config.get("s3.sse.kms.key.id")),
+        ("sse_customer_key_base64", config.get("s3.sse.customer.key")),
+    ];
+    store.options.extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
+    // On the worker's threads, so that large objects do not delay the uploads of a broker in the same process.
+    store::Store::open_on(&store, Handle::current()).map_err(|it| ConfigError::new("s3.bucket.name", it.problem()))
 }
 
 /// The worker's own cloud credentials are used only for AWS, and never for a store that a configuration names.
-fn with_credentials(config: &Config) -> Result<AmazonS3Builder, ConfigError> {
+fn set_credentials(store: &mut StoreConfig, config: &Config) -> Result<(), ConfigError> {
+    store.uses_environment = false;
     match (config.get("aws.access.key.id"), config.get("aws.secret.access.key")) {
         (Some(id), Some(secret)) => {
-            let builder = AmazonS3Builder::new().with_access_key_id(header_value("aws.access.key.id", id)?);
-            let builder = builder.with_secret_access_key(secret);
-            Ok(match config.get("aws.session.token") {
-                Some(token) => builder.with_token(header_value("aws.session.token", token)?),
-                None => builder,
-            })
+            store.access_key_id = Some(header_value("aws.access.key.id", id)?.to_owned());
+            store.secret_access_key = Some(secret.to_owned());
+            if let Some(token) = config.get("aws.session.token") {
+                store.session_token = Some(header_value("aws.session.token", token)?.to_owned());
+            }
         }
-        (Some(_), None) => Err(ConfigError::new("aws.secret.access.key", "aws.access.key.id needs this key")),
-        (None, Some(_)) => Err(ConfigError::new("aws.access.key.id", "aws.secret.access.key needs this key")),
-        (None, None) if config.get("store.url").is_some() => Ok(AmazonS3Builder::new().with_skip_signature(true)),
-        (None, None) if config.get("s3.proxy.url").is_some() => Err(ConfigError::new(
-            "s3.proxy.url",
-            "the worker's own credentials are not sent through this proxy; set aws.access.key.id, or HTTPS_PROXY",
-        )),
-        (None, None) => Ok(AmazonS3Builder::from_env()),
+        (Some(_), None) => return Err(ConfigError::new("aws.secret.access.key", "aws.access.key.id needs this key")),
+        (None, Some(_)) => return Err(ConfigError::new("aws.access.key.id", "aws.secret.access.key needs this key")),
+        (None, None) if config.get("store.url").is_some() => {
+            store.options.insert("skip_signature".to_owned(), "true".to_owned());
+        }
+        (None, None) if config.get("s3.proxy.url").is_some() => {
+            return Err(ConfigError::new(
+                "s3.proxy.url",
+                "the worker's own credentials are not sent through this proxy; set aws.access.key.id, or HTTPS_PROXY",
+            ));
+        }
+        (None, None) => store.uses_environment = true,
     }
+    Ok(())
 }
 
-/// The library has no option for ACLs, but it signs and sends default headers. `private` is S3's default.
-fn with_acl(builder: AmazonS3Builder, config: &Config) -> Result<AmazonS3Builder, ConfigError> {
-    let Some(acl) = config.get("s3.acl.canned").filter(|acl| *acl != "private") else { return Ok(builder) };
-    let acl = acl.parse().map_err(|error| ConfigError::new("s3.acl.canned", error))?;
-    let headers = HeaderMap::from_iter([(HeaderName::from_static("x-amz-acl"), acl)]);
-    let mut options = ClientOptions::new().with_default_headers(headers);
-    // These options replace the builder's, so they need those that it has read from variables such as AWS_PROXY_URL.
-    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
-        if let Ok(key @ AmazonS3ConfigKey::Client(option)) = name.to_ascii_lowercase().parse()
-            && let Some(value) = builder.get_config_value(&key)
-        {
-            options = options.with_config(option, value);
-        }
-    }
-    Ok(builder.with_client_options(options))
-}
-
-fn with_encryption(builder: AmazonS3Builder, config: &Config) -> Result<AmazonS3Builder, ConfigError> {
+fn encryption(config: &Config) -> Result<Option<&str>, ConfigError> {
     match (config.text("s3.ssea.name"), config.get("s3.sse.kms.key.id"), config.get("s3.sse.customer.key")) {
-        ("", None, None) => Ok(builder),
-        ("aws:kms", Some(key), None) => Ok(builder.with_sse_kms_encryption(key)),
-        ("AES256", None, Some(key)) => Ok(builder.with_ssec_encryption(key)),
-        (algorithm, None, None) => {
-            let key = "aws_server_side_encryption".parse().map_err(|error| ConfigError::new("s3.ssea.name", error))?;
-            Ok(builder.with_config(key, algorithm))
-        }
+        ("", None, None) => Ok(None),
+        ("AES256", None, Some(_)) => Ok(Some("sse-c")),
+        (algorithm @ "aws:kms", Some(_), None) | (algorithm, None, None) => Ok(Some(algorithm)),
         _ => Err(ConfigError::new(
             "s3.ssea.name",
             "use `aws:kms` with s3.sse.kms.key.id, or `AES256` with s3.sse.customer.key",

@@ -89,7 +89,7 @@ impl S3Task {
     }
 
     fn usage(&self) -> Usage {
-        let built = |object: &Object| object.content.content_length();
+        let built = |object: &Object| object.content.iter().map(bytes::Bytes::len).sum::<usize>();
         let memory =
             |partition: &Partition| partition.window.memory + partition.objects.iter().map(built).sum::<usize>();
         Usage {

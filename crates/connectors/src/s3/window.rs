@@ -191,7 +191,7 @@ impl Window {
                         Content::Headers => ".headers",
                     };
                     let name = format!("{directory}{stem}{first_offset:0digits$}{infix}{}", format.extension());
-                    let content = buffer.finish(format, &name)?.into_iter().collect();
+                    let content = buffer.finish(format, &name)?;
                     objects.push(Object { name, content, first_offset, last_offset, records });
                 }
             }

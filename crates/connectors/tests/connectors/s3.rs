@@ -339,7 +339,7 @@ async fn canned_acl_is_a_signed_header_of_the_upload() {
     let (uploads, mut received) = tokio::sync::mpsc::unbounded_channel();
     let respond = async move |method: Method, headers: HeaderMap, _body: bytes::Bytes| {
         if method != Method::PUT {
-            return (StatusCode::FORBIDDEN, [("etag", "")], "AccessDenied");
+            return (StatusCode::FORBIDDEN, [("etag", "")], "<Error><Code>AccessDenied</Code></Error>");
         }
         uploads.send(headers).unwrap();
         (StatusCode::OK, [("etag", "1")], "")
