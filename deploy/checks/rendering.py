@@ -70,7 +70,7 @@ def mount(
         if "value" in variable:
             env[variable["name"]] = variable["value"].replace("$(HOST_IP)", "::1" if ordinal else "127.0.0.1")
         elif secret := variable["valueFrom"].get("secretKeyRef"):
-            env[variable["name"]] = password_in(secret["name"]) + "\n"
+            env[variable["name"]] = ("id" if secret["key"] == "accessKeyId" else password_in(secret["name"])) + "\n"
     shell, script = container["command"]
     return [shell, f"{pod}{script}"], env
 

@@ -44,6 +44,16 @@ storageClass: ""
 # Keys of server.properties for all nodes, such as `log.retention.hours: 72`.
 config: {}
 
+# The object store of tiered and diskless topics, and of the backup.
+store:
+  # s3://bucket/prefix, gs://bucket/prefix or az://container/prefix. Do not change it while topics use it.
+  url: ""
+  endpoint: ""
+  region: ""
+  # A Secret with accessKeyId and secretAccessKey. For Azure these are the account's name and key. Google needs only
+  # secretAccessKey, with a JSON key. Empty: the cloud identity of `serviceAccount`.
+  secretName: ""
+
 # Access from outside Kubernetes, with one Service for each broker.
 external:
   enabled: false

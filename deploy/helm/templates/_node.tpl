@@ -88,6 +88,12 @@ spec:
         {{- if $.Values.auth.enabled }}
         {{- include "vltava.password" (list "ADMIN_PASSWORD" $.Values.auth.adminSecretName) | nindent 8 }}
         {{- end }}
+        {{- with ($.Values.store).secretName }}
+        {{- if not (hasPrefix "gs:" $.Values.store.url) }}
+        - {name: KAFKA_VLTAVA_STORE_ACCESS_KEY_ID, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: accessKeyId}}}
+        {{- end }}
+        - {name: KAFKA_VLTAVA_STORE_SECRET_ACCESS_KEY, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: secretAccessKey}}}
+        {{- end }}
         {{- with $.Values.auth.alternateSecretName }}
         {{- include "vltava.password" (list "ALTERNATE_PASSWORD" .) | nindent 8 }}
         {{- end }}

@@ -19,6 +19,11 @@ vltava.metrics.listener: 0.0.0.0:9644
 vltava.quorum.unanimous.bootstrap: true
 {{- /* A pod's name may appear in DNS only after the pod has started. */}}
 vltava.advertised.listeners.verify: false
+{{- range $key, $value := pick (.Values.store | default dict) "url" "endpoint" "region" }}
+{{- if $value }}
+vltava.store.{{ $key }}: {{ quote $value }}
+{{- end }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 ssl.keystore.type: PEM
 ssl.keystore.location: /run/vltava/node.pem

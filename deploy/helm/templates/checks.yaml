@@ -14,6 +14,10 @@
   {{- fail "controllers.count may be 1 only for a single combined node: after the loss of its volume, the only controller would start a new cluster under the brokers" -}}
 {{- end -}}
 
+{{- if and (or ($v.store).endpoint ($v.store).region ($v.store).secretName) (not ($v.store).url) -}}
+  {{- fail "the other values of store need store.url" -}}
+{{- end -}}
+
 {{- $budget := max 0x10000000 (get $v.config "vltava.memory.bytes" | int64) -}}
 {{- range $set := include "vltava.sets" . | fromYaml -}}
   {{- with ((get $v $set.values).resources.limits).memory -}}
