@@ -6,4 +6,5 @@ pub mod format;
 pub mod registry;
 pub mod serve;
 mod service;
+pub mod store_check;
 pub mod worker;

@@ -124,7 +124,7 @@ pub(crate) fn explain(config: &StoreConfig, operation: Operation, what: &str, er
         (_, object_store::Error::AlreadyExists { .. }) if status != Some(409) => (ErrorKind::AlreadyExists, ""),
         // A 404 without a code may come from a proxy, so it does not prove that an object is missing.
         (_, object_store::Error::NotFound { .. })
-            if operation == Operation::Delete || (operation == Operation::Get && status.is_none()) =>
+            if matches!(operation, Operation::Get | Operation::Delete) && status.is_none() =>
         {
             (ErrorKind::NotFound, "")
         }

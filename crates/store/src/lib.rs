@@ -3,11 +3,14 @@
 //! Object names are relative to the store's URL. Every request has a timeout. A write that fails, or whose future is
 //! dropped, may still take effect, even after later requests.
 
+mod check;
 mod client;
 mod error;
 mod monitor;
 mod providers;
 mod simulated;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 use std::fmt;
@@ -20,6 +23,7 @@ use object_store::path::Path;
 use object_store::{PutMode, PutOptions, TagSet};
 use tokio::runtime::Handle;
 
+pub use check::Step;
 use client::Client;
 pub use error::{ErrorKind, StoreError};
 pub use monitor::Stats;

@@ -15,6 +15,7 @@ const ONLY_IN_USE: &str = "the node cannot start until these ports and directori
 pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     told.iter().for_each(|warning| terminal::warn(warning));
+    options.settings.store().as_ref().map(store::Store::open).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut in_use = Vec::new();
     let preview = runtime.block_on(preview_beside(options, &mut in_use));
@@ -60,6 +61,10 @@ fn describe(preview: &Preview, options: &ServerOptions, report: &mut Report) {
             "total_bytes": space.map(|space| space.total),
             "offline": failure,
         }));
+    }
+    if let Some(store) = settings.store() {
+        report.line(format!("  store        {}, not contacted: use `vltava store check`", store.url));
+        report.set("store", store.url);
     }
     let node = settings.node_id();
     match (&preview.cluster_id, &options.initial_format) {

@@ -33,6 +33,7 @@ pub(crate) fn print(server: &Server, settings: &Settings, warnings: &[Warning], 
     }
     page.extend(services.iter().map(|(name, url)| row(name, url)));
     page.push(row("data", &roles::directories(settings).join(", ")));
+    page.extend(settings.store().map(|store| row("store", &store.url)));
     page.push(row("cluster", &format!("{} (node {})", server.cluster_id(), server.node_id())));
     page.push(row("roles", &roles::names(settings).join(",")));
     page.extend(roles::quorum(settings).map(|quorum| row("quorum", &quorum)));

@@ -59,6 +59,11 @@ pub(super) fn load(
     Ok((options, warnings))
 }
 
+/// The configuration keys that the variables set.
+pub(crate) fn keys_of_environment() -> Result<Keys, Failure> {
+    Ok(Variables::of_process().pairs(&mut Vec::new())?.into_iter().collect())
+}
+
 /// A warning that names the variables which `--from-env` would read, for a node that starts without that flag.
 pub(super) fn ignored(settings: &Settings) -> Option<Warning> {
     let variables = Variables::of_process();

@@ -1,0 +1,102 @@
+//! Tries every kind of request that a node sends, in a directory of its own below `vltava/`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use runtime::Random;
+use tokio::time::Instant;
+
+use crate::{ErrorKind, Object, PART_BYTES, Result, Store, StoreError};
+
+/// The number of requests whose median is reported.
+const SAMPLES: usize = 5;
+const SAMPLE_BYTES: usize = 64 << 10;
+/// Some servers check the condition of a write without a lock.
+const RACING_WRITERS: u8 = 4;
+
+/// One step of [`Store::check`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Step {
+    /// What was tried.
+    pub name: &'static str,
+    /// The latency, or why the step failed.
+    pub result: Result<Duration>,
+}
+
+impl Store {
+    /// Checks permissions and semantics, and measures latency. If nothing can be written, that is the only step.
+    pub async fn check(&self) -> Vec<Step> {
+        let random = Random::seeded(Random::system().next_u64());
+        let directory = format!("vltava/check-{:016x}", random.next_u64());
+        let names = ["small", "raced", "large"].map(|name| format!("{directory}/{name}"));
+        let [small, raced, large] = &names;
+        let content: Bytes = (0..SAMPLE_BYTES / 16).flat_map(|_| random.next_16()).collect();
+        let write = timed("write", SAMPLES, || self.put(small, content.clone())).await;
+        if write.result.is_err() {
+            return vec![write];
+        }
+        let listed = [Object { name: small.clone(), size: SAMPLE_BYTES as u64 }];
+        let read = || async {
+            ensure(self.get_range(small, 7..5000).await? == content[7..5000], "a read returned other bytes")
+        };
+        let list = || async { ensure(self.list(&directory).await? == listed, "a listing lacks a new object") };
+        vec![
+            write,
+            timed("read", SAMPLES, read).await,
+            timed("list", SAMPLES, list).await,
+            timed("conditional write", 1, || self.race(raced)).await,
+            timed("multipart upload", 1, || self.upload_two_parts(large, &content)).await,
+            timed("delete", 1, || self.delete_and_verify(&names)).await,
+        ]
+    }
+
+    async fn race(&self, name: &str) -> Result<()> {
+        let mut results = join_all((0..RACING_WRITERS).map(|writer| self.create(name, vec![writer].into()))).await;
+        match self.create(name, Bytes::from_static(b"late")).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+            late => results.push(late),
+        }
+        let winners = results.iter().flatten().count();
+        ensure(winners <= 1, "the store ignores If-None-Match, so two clusters could both claim one prefix")
+    }
+
+    async fn upload_two_parts(&self, name: &str, piece: &Bytes) -> Result<()> {
+        let mut upload = self.upload(name);
+        for _ in 0..=PART_BYTES / SAMPLE_BYTES {
+            upload.write(piece.clone()).await?;
+        }
+        upload.finish().await?;
+        let last = self.get_range(name, PART_BYTES as u64..(PART_BYTES + SAMPLE_BYTES) as u64).await?;
+        ensure(last == *piece, "a multipart upload changed the content")
+    }
+
+    async fn delete_and_verify(&self, names: &[String]) -> Result<()> {
+        join_all(names.iter().map(|name| self.delete(name))).await.into_iter().collect::<Result<()>>()?;
+        match self.size(&names[0]).await {
+            // Nodes repeat a deletion whose result they do not know.
+            Err(error) if error.is_not_found() => self.delete(&names[0]).await,
+            Err(error) => Err(error),
+            Ok(_) => ensure(false, "a deleted object still exists"),
+        }
+    }
+}
+
+async fn timed<F: Future<Output = Result<()>>>(name: &'static str, count: usize, request: impl Fn() -> F) -> Step {
+    let mut times = Vec::new();
+    for _ in 0..count {
+        let start = Instant::now();
+        if let Err(error) = request().await {
+            return Step { name, result: Err(error) };
+        }
+        times.push(start.elapsed());
+    }
+    times.sort_unstable();
+    Step { name, result: Ok(times[count / 2]) }
+}
+
+fn ensure(holds: bool, problem: &str) -> Result<()> {
+    let remedy = "use a store with strong consistency and conditional writes, and no cache in front of it";
+    if holds { Ok(()) } else { Err(StoreError::new(ErrorKind::Misconfigured, problem).with_remedy(remedy)) }
+}

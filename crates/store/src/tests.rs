@@ -1,0 +1,178 @@
+//! A directory against the simulated store, and the HTTP clients against scripted responses. `interop/stores` has
+//! the tests with real servers.
+
+use std::time::Duration;
+
+use runtime::Random;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+
+/// It is valid Base64, as Azure requires.
+const SECRET: &str = "s3cretAA";
+
+fn directory(prefix: &str) -> (tempfile::TempDir, Store) {
+    let root = tempfile::tempdir().unwrap();
+    let bucket = format!("{}/a bucket%20", root.path().display());
+    (root, Store::open(&StoreConfig::new(StoreProvider::File, &bucket, prefix)).unwrap())
+}
+
+/// Sends generated requests, and returns their results.
+async fn transcript(store: &Store, seed: u64) -> Vec<String> {
+    fn shown<T: fmt::Debug>(result: Result<T>) -> String {
+        format!("{:?}", result.map_err(|error| error.kind()))
+    }
+    let (random, mut results) = (Random::seeded(seed), Vec::new());
+    let below = |limit: u64| random.next_u64() % limit;
+    for _ in 0..200 {
+        let name = ["x", "a/x", "a/b/x", "a-b/x", "ab/x y", "a/t+0=%2F"][below(6) as usize];
+        let content = Bytes::copy_from_slice(&random.next_16()[..below(17) as usize]);
+        results.push(match below(7) {
+            0 => shown(store.put(name, content).await),
+            1 => shown(store.create(name, content).await),
+            2 => shown(store.get(name, 12).await),
+            3 => shown(store.get_range(name, below(8)..below(16)).await),
+            4 => shown(store.size(name).await),
+            5 => shown(store.list(["", "a", "a/b/", "none"][below(4) as usize]).await),
+            _ => shown(store.delete(name).await),
+        });
+    }
+    results
+}
+
+#[tokio::test]
+async fn a_directory_and_the_simulated_store_give_the_same_results() {
+    for (seed, prefix) in [(1, ""), (2, "p/q/"), (3, "p/no-slash-")] {
+        let (_root, real) = directory(prefix);
+        let simulated = Simulated::instant().store();
+        for (found, expected) in transcript(&real, seed).await.iter().zip(transcript(&simulated, seed).await) {
+            assert_eq!(*found, expected, "prefix {prefix}");
+        }
+        assert_eq!(real.stats(), simulated.stats());
+        assert_eq!(real.list_directories("").await.unwrap(), ["a", "a-b", "ab"]);
+        for name in ["", "../x", "a//x", "/x", "x/"] {
+            assert!(real.put(name, Bytes::new()).await.is_err(), "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_listing_spans_pages() {
+    let (root, store) = directory("");
+    store.put("first", Bytes::new()).await.unwrap();
+    let path = |name: &str| root.path().join("a bucket%20").join(name);
+    (0..2000).for_each(|number| std::fs::hard_link(path("first"), path(&number.to_string())).unwrap());
+    assert_eq!(store.list("").await.unwrap().len(), 2001);
+}
+
+#[tokio::test]
+async fn faults_repeat_with_the_seed() {
+    let run = async |seed| {
+        let bucket = Simulated::new(seed, |_| async {});
+        bucket.set_faults(Faults::all());
+        transcript(&bucket.store(), 0).await
+    };
+    assert_eq!(run(1).await, run(1).await);
+    assert_ne!(run(1).await, run(2).await);
+}
+
+#[tokio::test]
+async fn a_failure_lasts_until_the_same_operation_succeeds() {
+    let bucket = Simulated::instant();
+    let store = bucket.store_for(1);
+    bucket.set_reachable(1, false);
+    assert!(store.put("x", Bytes::new()).await.is_err() && bucket.store().list("").await.unwrap().is_empty());
+    bucket.set_reachable(1, true);
+    assert!(store.list("").await.is_ok() && store.failure().is_some());
+    assert!(store.put("x", Bytes::new()).await.is_ok() && store.failure().is_none());
+}
+
+#[tokio::test]
+async fn an_upload_is_invisible_until_it_is_finished() {
+    let (_root, store) = directory("");
+    let content = Bytes::from(Vec::from_iter(0..251u8).repeat(3 * PART_BYTES / 250));
+    for length in [0, PART_BYTES, PART_BYTES + 1, 3 * PART_BYTES] {
+        let mut upload = store.upload("x");
+        upload.write(content.slice(..length / 7)).await.unwrap();
+        upload.write(content.slice(length / 7..length)).await.unwrap();
+        assert_eq!(store.list("").await.unwrap(), []);
+        tokio::spawn(upload.finish()).await.unwrap().unwrap();
+        assert!(store.get("x", u64::MAX).await.unwrap() == content[..length], "{length}");
+        store.delete("x").await.unwrap();
+    }
+}
+
+/// A store on the loopback address that sends `response` to every request. With `None`, it never responds.
+async fn scripted(provider: StoreProvider, response: Option<String>) -> Store {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = StoreConfig::new(provider, "bucket", "");
+    config.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+    (config.access_key_id, config.session_token) = (Some("id".to_owned()), Some(SECRET.to_owned()));
+    config.secret_access_key = (provider != StoreProvider::Google).then(|| SECRET.to_owned());
+    (config.uses_environment, config.retries) = (false, 0);
+    config.timeout = Duration::from_millis(if response.is_some() { 60_000 } else { 20 });
+    tokio::spawn(async move {
+        let Some(response) = response else { return std::future::pending::<()>().await };
+        loop {
+            let (mut lines, mut length) = (BufReader::new(listener.accept().await.unwrap().0).lines(), 0);
+            while let Some(line) = lines.next_line().await.ok().flatten().filter(|line| !line.is_empty()) {
+                length = line.strip_prefix("content-length: ").map_or(length, |it| it.parse().unwrap());
+            }
+            let _ = lines.get_mut().read_exact(&mut vec![0; length]).await;
+            let _ = lines.get_mut().write_all(response.as_bytes()).await;
+        }
+    });
+    Store::open(&config).unwrap()
+}
+
+fn response(status: u16, body: &str, missing_bytes: usize) -> Option<String> {
+    let headers = "connection: close\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
+    Some(format!("HTTP/1.1 {status} X\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len() + missing_bytes))
+}
+
+#[tokio::test]
+async fn errors_have_a_kind_and_a_remedy_but_no_secret() {
+    use ErrorKind::{Denied, Misconfigured, NotFound, Unavailable};
+    let error = |status, code| response(status, &format!("<Error><Code>{code}</Code><Token>{SECRET}</Token></Error>"), 0);
+    for provider in [StoreProvider::S3, StoreProvider::Google, StoreProvider::Azure] {
+        for (response, kind, text) in [
+            (error(404, "NoSuchKey"), NotFound, "bucket/x"),
+            (error(404, "NoSuchBucket"), Misconfigured, "create the bucket"),
+            (error(400, "ExpiredToken"), Denied, "session.token"),
+            (error(403, "AccessDenied"), Denied, "allow these credentials"),
+            (error(503, "SlowDown"), Unavailable, "rate limits"),
+            (response(404, "from a proxy", 0), Misconfigured, "endpoint"),
+            (response(301, "", 0), Misconfigured, "region"),
+            (response(200, "truncated", 1), Unavailable, "network"),
+            (None, Unavailable, "network"),
+        ] {
+            let error = scripted(provider, response).await.get("x", 100).await.unwrap_err();
+            assert!(error.kind() == kind && error.to_string().contains(text), "{provider:?}, {text}: {error:?}");
+            assert!(!format!("{error:?}").contains(SECRET));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_404_without_a_code_does_not_count_as_a_deletion() {
+    assert!(scripted(StoreProvider::S3, response(404, "from a proxy", 0)).await.delete("x").await.is_err());
+}
+
+#[tokio::test]
+async fn an_upload_cannot_finish_after_a_failed_write() {
+    // This response is valid for a PUT, but not for the start of a multipart upload.
+    let mut upload = scripted(StoreProvider::S3, response(200, "", 0)).await.upload("x");
+    assert!(upload.write(vec![0; PART_BYTES + 1].into()).await.is_err());
+    assert!(upload.finish().await.is_err());
+}
+
+#[tokio::test]
+async fn the_check_passes_a_directory_and_finds_a_server_that_accepts_everything() {
+    let failed = |steps: Vec<Step>| Vec::from_iter(steps.iter().filter(|it| it.result.is_err()).map(|it| it.name));
+    let (_root, store) = directory("");
+    assert_eq!(failed(store.check().await), [""; 0]);
+    assert_eq!(store.list("").await.unwrap(), []);
+    let careless = scripted(StoreProvider::S3, response(200, "", 0)).await;
+    assert_eq!(failed(careless.check().await), ["read", "list", "conditional write", "multipart upload", "delete"]);
+}
