@@ -27,6 +27,12 @@ pub fn findings(broker: NodeId, response: &DescribeActivityResponse) -> Vec<Find
     alerts.alerts.iter().map(|alert| finding(broker, alert)).collect()
 }
 
+/// The broker's own description, which some alerts have in a tagged field.
+fn text(alert: &Alert) -> String {
+    let field = alert.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOG_ALERTS_TAG);
+    field.map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned()).unwrap_or_default()
+}
+
 fn finding(id: NodeId, alert: &Alert) -> Finding {
     let mut paths: Vec<String> = alert.partitions.iter().map(|it| it.path.to_string()).collect();
     let unnamed = usize::try_from(alert.count).unwrap_or(0).saturating_sub(paths.len());
@@ -60,6 +66,9 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
         "compaction-waits" => Finding::warning("compaction-waits", format!("compacted logs grow on broker {id}"))
             .cause(format!("expired tombstones and transaction markers stay until broker {other} has them"))
             .remedy(format!("start broker {other}, make it reachable, or reassign its replicas")),
+        "store-failing" => Finding::error("store-failing", format!("broker {id} cannot use the object store"))
+            .cause(text(alert))
+            .remedy("run `vltava store check` with that node's file; until it works, its disks fill"),
         kind => Finding::warning("log-alert", format!("broker {id} reports {kind}"))
             .cause("this version does not know the alert")
             .remedy("read the broker's log"),

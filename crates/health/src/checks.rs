@@ -19,7 +19,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let snapshot = Snapshot::read(admin, parts, style).await?;
-    let alerts = crate::alerts::read(admin, &snapshot.alive()).await;
+    let mut alerts = crate::alerts::read(admin, &snapshot.alive()).await;
+    alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
     Ok((quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect(), snapshot))
 }

@@ -8,6 +8,7 @@ pub mod checks;
 pub mod finding;
 pub mod safe_to_stop;
 pub mod snapshot;
+pub mod tiers;
 pub mod voters;
 
 use vltava_client::AdminError;

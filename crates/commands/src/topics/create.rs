@@ -16,6 +16,8 @@ use vltava_client::{Admin, Execution, NewTopic};
 #[command(after_help = "Examples:
   vltava topics create orders
   vltava topics create orders payments --partitions 6 --config retention.bytes=10GiB
+  vltava topics create events --config remote.storage.enable=true --config local.retention.ms=3600000
+  vltava topics create logs --config diskless.enable=true
   vltava topics create audit --replica-assignment 1:2,2:3       two partitions on the given brokers")]
 pub(crate) struct Create {
     /// Names of the topics.

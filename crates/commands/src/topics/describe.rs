@@ -1,8 +1,10 @@
 //! `vltava topics describe [NAME…]`: where the partitions are, and which of them are not well.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
+use health::tiers::{self, Tiers};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash, list};
@@ -13,6 +15,9 @@ use vltava_client::{
 };
 
 use super::named_or_all;
+
+/// An unreachable leader delays the description of a tiered topic for at most twice this time.
+const TIERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Describe topics: partitions, leaders, replicas and configuration.
 #[derive(Debug, Args)]
@@ -171,8 +176,9 @@ impl Describe {
                     if !topics.is_empty() {
                         report.line("");
                     }
-                    tell(&mut report, &described, &chosen);
-                    topics.push(document(&described, &chosen));
+                    let tiers = read_tiers(admin, &described, &chosen).await;
+                    tell(&mut report, &described, &chosen, &tiers);
+                    topics.push(document(&described, &chosen, &tiers));
                 }
                 Err(error) => report.fail("topic", name, &error),
             }
@@ -185,7 +191,17 @@ impl Describe {
     }
 }
 
-fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDescription]) {
+/// The tiers of each chosen partition. A local topic has none.
+async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&PartitionDescription]) -> Vec<Tiers> {
+    if tiers::kind(&described.configs).is_none() {
+        return Vec::new();
+    }
+    let online: Vec<i32> = chosen.iter().filter(|it| it.leader.is_some()).map(|it| it.partition).collect();
+    let found = tiers::read(&admin.within(TIERS_TIMEOUT), &described.topic.name, &online).await;
+    chosen.iter().map(|it| found.get(&it.partition).copied().unwrap_or_default()).collect()
+}
+
+fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDescription], tiers: &[Tiers]) {
     let topic = &described.topic;
     report.line(format!(
         "{}  (id {}, {}, replication factor {})",
@@ -197,23 +213,29 @@ fn tell(report: &mut Report, described: &DescribedTopic, chosen: &[&PartitionDes
     for entry in described.overrides() {
         report.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
     }
-    let mut table = Table::new(&["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "OFFLINE", "ELIGIBLE"]);
-    for it in chosen {
-        table.row([
+    let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "OFFLINE", "ELIGIBLE"];
+    if !tiers.is_empty() {
+        header.extend(["FIRST LOCAL", "LAST TIERED"]);
+    }
+    let mut table = Table::new(&header);
+    for (index, it) in chosen.iter().enumerate() {
+        let cells = [
             it.partition.to_string(),
             dash(it.leader),
             list(&it.replicas),
             list(&it.isr),
             list(&it.offline),
             it.eligible_leader_replicas.as_deref().map(list).unwrap_or_default(),
-        ]);
+        ];
+        let offsets = tiers.get(index).into_iter().flat_map(|it| [dash(it.local_start), dash(it.last_tiered)]);
+        table.row(cells.into_iter().chain(offsets));
     }
     report.table(&table, "no partitions");
 }
 
-fn document(described: &DescribedTopic, chosen: &[&PartitionDescription]) -> Value {
+fn document(described: &DescribedTopic, chosen: &[&PartitionDescription], tiers: &[Tiers]) -> Value {
     let topic = &described.topic;
-    let partitions: Vec<Value> = chosen
+    let mut partitions: Vec<Value> = chosen
         .iter()
         .map(|it| {
             json!({
@@ -223,6 +245,10 @@ fn document(described: &DescribedTopic, chosen: &[&PartitionDescription]) -> Val
             })
         })
         .collect();
+    for (partition, tiers) in partitions.iter_mut().zip(tiers) {
+        partition["local_start_offset"] = tiers.local_start.into();
+        partition["last_tiered_offset"] = tiers.last_tiered.into();
+    }
     let configs: BTreeMap<&str, Option<&str>> =
         described.overrides().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();
     json!({

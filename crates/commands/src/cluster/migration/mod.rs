@@ -1,8 +1,7 @@
 //! `vltava cluster check-migration`: what a running Apache Kafka cluster uses that Vltava does not support.
 
 mod settings;
-
-use std::collections::BTreeMap;
+mod tiering;
 
 use clap::Args;
 use health::checks::no_redundancy;
@@ -13,7 +12,7 @@ use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, ConfigResource, ConfigResourceKind, DescribeConfigs};
 
 use super::findings::{CheckFlags, Finding, Outcome, Verdict, some_of};
-use super::snapshot::{Parts, REMOTE_STORAGE, Snapshot, read_snapshot};
+use super::snapshot::{Parts, Snapshot, read_snapshot};
 
 /// Check a running Apache Kafka cluster for what would not work on Vltava.
 #[derive(Debug, Args)]
@@ -71,7 +70,7 @@ async fn examine_brokers(admin: &Admin) -> Result<Vec<Finding>, Failure> {
         listed => listed?,
     };
     let mut findings = settings::findings(snapshot.brokers.iter().map(|(id, broker)| (*id, broker.configs.as_slice())));
-    findings.extend(tiered_topics(&snapshot));
+    findings.extend(tiering::tiered_topics(&snapshot));
     findings.extend(client_metrics(&subscriptions));
     findings.extend(unchecked_nodes(&snapshot, &voters));
     findings.extend(no_redundancy(&snapshot));
@@ -93,18 +92,6 @@ fn feature(name: &str, level: i16) -> Option<Finding> {
     let maximum = Feature::named(name).map_or(0, |feature| feature.maximum);
     let remedy = format!("run `kafka-features.sh downgrade --feature {name}={maximum}`, or use a newer Vltava");
     (level > maximum).then(|| finding.cause(format!("Vltava supports it up to level {maximum}")).remedy(remedy))
-}
-
-fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
-    let is_tiered = |configs: &BTreeMap<String, String>| configs.get(REMOTE_STORAGE).is_some_and(|it| it == "true");
-    let topics: Vec<&String> = snapshot.topic_configs.iter().filter(|it| is_tiered(it.1)).map(|it| it.0).collect();
-    let finding = Finding::error("tiered-topics", format!("topics use tiered storage: {}", some_of(&topics)))
-        .cause("Vltava reads only local segments, so the records in remote storage would be unavailable")
-        .remedy(
-            "copy them to topics without tiered storage; or give up their remote records by setting \
-             remote.storage.enable=false and remote.log.delete.on.disable=true",
-        );
-    (!topics.is_empty()).then_some(finding)
 }
 
 fn client_metrics(subscriptions: &[ConfigResource]) -> Option<Finding> {
@@ -147,14 +134,5 @@ mod tests {
         for (name, level) in [(METADATA_VERSION, 7), (METADATA_VERSION, newest), ("kraft.version", 1), ("new", 0)] {
             assert_eq!(feature(name, level), None);
         }
-    }
-
-    #[test]
-    fn only_topics_with_remote_storage_are_named() {
-        let mut snapshot = Snapshot::default();
-        for (topic, value) in [("local", "false"), ("tiered", "true")] {
-            snapshot.topic_configs.insert(topic.to_owned(), [(REMOTE_STORAGE.to_owned(), value.to_owned())].into());
-        }
-        assert_eq!(tiered_topics(&snapshot).unwrap().problem, "topics use tiered storage: tiered");
     }
 }

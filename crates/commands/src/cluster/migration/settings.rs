@@ -174,8 +174,8 @@ fn check(settings: &Settings<'_>) -> Vec<Finding> {
     }
     if value(settings, "remote.log.storage.system.enable") == Some("true") {
         let finding = Finding::warning("tiered-storage", "remote.log.storage.system.enable is true")
-            .cause("Vltava has no tiered storage, so the key would be ignored");
-        found.push(finding.remedy("do not enable remote.storage.enable on any topic"));
+            .cause("Vltava translates only the keys of Aiven's plug-in, and Apache Kafka hides their values");
+        found.push(finding.remedy("run `vltava store check server.properties` on each broker"));
     }
     found
 }
