@@ -12,7 +12,8 @@ pub const KAFKA_VERSION: &str = "4.4.0";
 pub const DEFAULT_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/.cache/kafka-4.4.0");
 
 const LOG4J_VERSION: &str = "2.25.1";
-const GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+/// The Maven goal that copies the dependencies of a pom.
+pub const GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 const KAFKA: [&str; 2] = ["kafka_2.13", "kafka-tools"];
 /// Kafka only compiles against a logging backend; it brings none.

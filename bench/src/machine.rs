@@ -54,9 +54,18 @@ fn machine_seconds(columns: &[usize]) -> Result<f64, Failure> {
 
 /// Memory of a process that is in RAM.
 pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The maximum of [`resident_bytes`] since the process started.
+pub fn peak_resident_bytes(pid: u32) -> Result<u64, Failure> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).within(&path)?;
-    kilobytes(&text, "VmRSS:").map(|kb| kb * 1024).ok_or_else(|| Failure::new(format!("{path} has no VmRSS")))
+    kilobytes(&text, field).map(|kb| kb * 1024).ok_or_else(|| Failure::new(format!("{path} has no {field}")))
 }
 
 /// Memory that could be used without swapping; 0 where the kernel does not say.

@@ -32,6 +32,7 @@ mod run;
 mod scratch;
 mod servers;
 mod slow_disk;
+mod store;
 mod tool;
 mod verify;
 mod warm_up;
@@ -64,6 +65,8 @@ enum Verb {
     Controller(controller::Options),
     /// Counts the instructions of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
     Instructions(instructions::Options),
+    /// Measures tiered and diskless topics, and a restore.
+    Store(store::Options),
     /// The `vltava-client` producer of the failover benchmarks.
     #[command(hide = true)]
     Producer(own_producer::Options),
@@ -95,6 +98,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Authorizer => authorizer::run(),
         Verb::Controller(options) => controller::run(&options),
         Verb::Instructions(options) => instructions::run(&options),
+        Verb::Store(options) => store::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::certificate::Certificate;
+use super::vltava::Vltava;
 use super::{Ending, Program, Server};
 use crate::failure::Failure;
 use crate::network::SlowLink;
@@ -68,12 +69,23 @@ impl Cluster {
         setup: Setup,
         certificate: &Certificate,
     ) -> Result<Cluster, Failure> {
+        Cluster::start_with(program, scratch, setup, certificate, &|_| String::new())
+    }
+
+    /// The same with further settings for each node id.
+    pub fn start_with(
+        program: &Program,
+        scratch: &Scratch,
+        setup: Setup,
+        certificate: &Certificate,
+        more: &dyn Fn(i32) -> String,
+    ) -> Result<Cluster, Failure> {
         let disk = (setup == Setup::SlowDisk).then(|| SlowDisk::mount(scratch.directory(), "slow")).transpose()?;
         let name = if disk.is_some() { "slow/node" } else { "node" };
         let places = NODE_IDS.iter().map(|_| scratch.place(name)).collect::<Result<Vec<_>, _>>()?;
         let listener = if setup == Setup::Tls { "SSL" } else { "PLAINTEXT" };
         for (id, place) in NODE_IDS.into_iter().zip(&places) {
-            super::format(program, place, &(settings(id, listener, place, &places) + &setup.settings(certificate)))?;
+            super::format(program, place, &(settings(id, listener, place, &places) + &setup.settings(certificate) + &more(id)))?;
         }
         let nodes = places.into_iter().map(|place| Server::spawn(program, place)).collect::<Result<_, _>>()?;
         let mut cluster = Cluster { nodes, _disk: disk };
@@ -128,6 +140,22 @@ impl Cluster {
     /// Starts an ended node again and waits until each node lists all brokers.
     pub fn restart(&mut self, id: i32) -> Result<(), Failure> {
         self.nodes[index_of(id)].relaunch()?;
+        self.await_brokers()
+    }
+
+    /// Kills all nodes and deletes their data.
+    pub fn erase(&mut self) -> Result<(), Failure> {
+        self.nodes.iter_mut().try_for_each(|node| node.end(Ending::Killed))?;
+        self.nodes.iter().try_for_each(|node| Ok(std::fs::remove_dir_all(node.data())?))
+    }
+
+    /// Starts the erased nodes as a new cluster, from the bucket of the old one.
+    pub fn restore(&mut self, vltava: &Vltava, url: &str) -> Result<(), Failure> {
+        let cluster_id = types::Uuid::from_bytes(*b"restored-cluster").to_string();
+        for node in &self.nodes {
+            super::run_to_end(vltava.restore_command(&super::properties_of(&node.place), &cluster_id, url), "restoring")?;
+        }
+        self.nodes.iter_mut().try_for_each(Server::relaunch)?;
         self.await_brokers()
     }
 

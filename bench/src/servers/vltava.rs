@@ -55,6 +55,13 @@ impl Vltava {
         command
     }
 
+    /// `vltava restore`.
+    pub fn restore_command(&self, properties: &Path, cluster_id: &str, url: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(["restore", url, "-t", cluster_id, "-c"]).arg(properties);
+        command
+    }
+
     /// `vltava serve`.
     pub fn serve_command(&self, properties: &Path) -> Command {
         let mut command = Command::new(&self.binary);
