@@ -201,6 +201,12 @@ pub trait Connector: Send + Sync {
         None
     }
 
+    /// Passes a signal, such as Debezium's `execute-snapshot`, to the connector's tasks. Any worker may call this, so
+    /// the signal must travel through the other system. An error of the kind `Data` means that it is invalid.
+    async fn signal(&self, _context: &ConnectorContext, _id: &str, _kind: &str, _data: &serde_json::Value) -> Result<()> {
+        Err(Error::data("this connector does not support signals or incremental snapshots"))
+    }
+
     /// Starts a task. It must be of the connector's type.
     async fn start(&self, context: TaskContext) -> Result<Task>;
 }

@@ -5,6 +5,7 @@ mod features;
 mod file;
 mod hex;
 mod http;
+mod incremental;
 mod mirror;
 mod mqtt;
 mod net;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use connect_api::Connector;
 
 pub use features::{LeftOut, left_out};
+pub use incremental::snapshot_outcome;
 pub use mirror::{MirrorWorker, mirror_workers};
 
 /// All connectors of this build.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use connect_api::{ConfigError, FileAccess};
+use connect_api::{ConfigError, FileAccess, Properties};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use security::jaas::LoginModule;
 use tls::store::{self, MAX_STORE_BYTES};
 use tls::{Choice, ClientTls, Identity, Roots, StoreKind};
 use tokio::io::AsyncReadExt;
@@ -65,6 +66,30 @@ pub(crate) async fn client_config(
     };
     tls::client_config(ClientTls { identity, roots, checks_name: verify == Verify::Full, choice: Choice::all() })
         .map_err(|error| ConfigError::new(mode_key, error))
+}
+
+/// Checks that a connector may read the files in a Kafka client's keys. Errors name a key with `prefix`.
+pub(crate) fn check_client_files(prefix: &str, properties: &mut Properties, files: &dyn FileAccess) -> Result<(), ConfigError> {
+    for (key, value) in properties {
+        let name = format!("{prefix}{key}");
+        if key.ends_with(".location") || key.ends_with(".file") {
+            *value = files.resolve(&name, value)?.display().to_string();
+        } else if key == "sasl.jaas.config" {
+            for file in login_files(value) {
+                files.resolve(&name, &file)?;
+            }
+        } else if key.ends_with(".url") && !value.trim().starts_with("http") {
+            return Err(ConfigError::new(name, "a connector can use only an http or https URL"));
+        }
+    }
+    Ok(())
+}
+
+/// The trust and key stores that a login module's options name for an identity provider.
+pub(crate) fn login_files(text: &str) -> impl Iterator<Item = String> {
+    // The client rejects a text that does not parse.
+    let options = LoginModule::parse(text).into_iter().flatten().flat_map(|module| module.options);
+    options.filter(|(name, file)| name.ends_with(".location") && !file.is_empty()).map(|(_, file)| file)
 }
 
 async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Option<Identity>, ConfigError> {

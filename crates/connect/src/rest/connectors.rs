@@ -2,13 +2,13 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use connect_api::Properties;
+use connect_api::{ErrorKind, Properties};
 use serde_json::{Map, Value, json};
 use vltava_http::{Operation, json_response};
 
 use super::routes::Permission;
 use super::{Call, Reply, empty, ok, plugins, status};
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use crate::herder::peers::connector_path;
 use crate::herder::{Existing, Herder, NewConnector};
 use crate::requests;
@@ -102,6 +102,26 @@ pub(super) async fn delete(call: &Call, name: &str) -> Reply {
 pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> Reply {
     call.herder().await?.set_target(name, target).await?;
     empty(if target == TargetState::Stopped { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
+}
+
+pub(super) async fn signal(call: &Call, name: &str) -> Reply {
+    let (body, herder) = (call.json()?, call.herder().await?);
+    let expected = r#"The body must look like {"type":"execute-snapshot","data":{"data-collections":["public.a"]}}"#;
+    let kind = body["type"].as_str().ok_or_else(|| ApiError::invalid(expected))?;
+    let random = || format!("{:032x}", u128::from_be_bytes(runtime::random_bytes()));
+    let id = body["id"].as_str().map_or_else(random, str::to_owned);
+    let data = body.get("data").filter(|data| !data.is_null()).cloned().unwrap_or_else(|| json!({}));
+    let stored = herder.connector(name)?;
+    let mut secrets = herder.catalog.masker(&stored.config).secrets(&stored.config);
+    let sent = match herder.catalog.prepare(name, &stored.config, &mut secrets).await {
+        Ok((connector, context)) => connector.signal(&context, &id, kind, &data).await,
+        Err(error) => Err(error),
+    };
+    match sent {
+        Ok(()) => Ok(json_response(StatusCode::ACCEPTED, &json!({"id": id}))),
+        Err(error) if error.kind == ErrorKind::Data => Err(ApiError::invalid(secrets.scrub(&error.message))),
+        Err(error) => Err(ApiError::internal(secrets.scrub(&error.message))),
+    }
 }
 
 pub(super) async fn offsets(call: &Call, name: &str) -> Reply {

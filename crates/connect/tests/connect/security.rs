@@ -10,7 +10,7 @@ use crate::harness::{Api, QUICK_GROUPS, broker, config, counter};
 const JAAS: &str =
     r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret";"#;
 const CONNECTOR_READS: [&str; 7] = ["", "/config", "/status", "/tasks", "/tasks/0/status", "/topics", "/offsets"];
-const WRITES: [&str; 16] = [
+const WRITES: [&str; 17] = [
     "POST /connectors",
     "POST /connectors/try",
     "PUT /connectors/c/config",
@@ -20,6 +20,7 @@ const WRITES: [&str; 16] = [
     "PUT /connectors/c/resume",
     "PUT /connectors/c/stop",
     "POST /connectors/c/restart",
+    "POST /connectors/c/signals",
     "POST /connectors/c/tasks/0/restart",
     "PUT /connectors/c/topics/reset",
     "PATCH /connectors/c/offsets",

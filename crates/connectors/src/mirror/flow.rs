@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType, Pattern, Properties, Result};
-use security::jaas::LoginModule;
 use vltava_client::{Admin, AdminConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
 
 pub(super) const HEARTBEATS: &str = "heartbeats";
@@ -208,27 +207,9 @@ impl Flow {
                 format!("this key is required. Set it to the brokers of the {side} cluster."),
             ));
         }
-        for (key, value) in &mut properties {
-            let name = format!("{side}.cluster.{key}");
-            if key.ends_with(".location") || key.ends_with(".file") {
-                *value = self.context.files.resolve(&name, value)?.display().to_string();
-            } else if key == "sasl.jaas.config" {
-                for file in login_files(value) {
-                    self.context.files.resolve(&name, &file)?;
-                }
-            } else if key.ends_with(".url") && !value.trim().starts_with("http") {
-                return Err(ConfigError::new(name, "a connector can use only an http or https URL"));
-            }
-        }
+        crate::net::check_client_files(&format!("{side}.cluster."), &mut properties, &*self.context.files)?;
         Ok(properties)
     }
-}
-
-/// The trust and key stores that a login module's options name for an identity provider.
-pub(super) fn login_files(text: &str) -> impl Iterator<Item = String> {
-    // The client rejects a text that does not parse.
-    let options = LoginModule::parse(text).into_iter().flatten().flat_map(|module| module.options);
-    options.filter(|(name, file)| name.ends_with(".location") && !file.is_empty()).map(|(_, file)| file)
 }
 
 fn invalid(side: &str, error: vltava_client::ConfigError) -> ConfigError {

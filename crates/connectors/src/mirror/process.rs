@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use connect_api::{ConfigError, Properties};
 
-use super::flow::login_files;
+use crate::net::login_files;
 
 const CONNECTORS: [&str; 3] = ["MirrorSourceConnector", "MirrorCheckpointConnector", "MirrorHeartbeatConnector"];
 const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";

@@ -1,6 +1,5 @@
 //! The work of a task, in order: publication, slot, backlog, snapshot, stream. It sends batches to `poll`.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use connect_api::{Error, Result, SourceBatch, TaskHost};
@@ -16,7 +15,9 @@ use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
 use super::topics::Topics;
-use super::{drift, guard, publication, slot, types};
+use super::{drift, guard, publication, signals, slot, types};
+use crate::incremental::topic::Received;
+use crate::incremental::{self, Queue};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -51,6 +52,11 @@ pub(super) struct Capture {
     pub last_flush: Instant,
     /// The fingerprint of the table definitions, which is stored with each offset.
     pub fingerprint: Option<watch::Receiver<String>>,
+    /// The signals from Kafka.
+    pub signals: Option<mpsc::Receiver<Received>>,
+    queue: Queue,
+    queue_text: Option<String>,
+    has_queue_changed: bool,
     run_id: String,
     topics: Topics,
     max_records: usize,
@@ -77,6 +83,10 @@ impl Capture {
             batch_bytes: 0,
             last_flush: Instant::now(),
             fingerprint: None,
+            signals: None,
+            queue: Queue::default(),
+            queue_text: None,
+            has_queue_changed: false,
             last_offset: None,
             topics: Topics::default(),
             settings,
@@ -140,7 +150,7 @@ impl Capture {
         }
         if offset.resume < backlog.end {
             self.set_phase("streaming the changes before the snapshot");
-            Stream::new(self, offset, last_commit, Some(backlog)).run().await?;
+            Stream::new(self, offset, last_commit, Some(backlog)).await?.run().await?;
         }
         self.set_phase("snapshot");
         let offset = snapshot.run(self).await?;
@@ -150,7 +160,7 @@ impl Capture {
     async fn stream(&mut self, offset: Offset, last_commit: Option<Lsn>) -> Result<()> {
         self.set_phase("streaming");
         self.flush(&offset).await?;
-        Stream::new(self, offset, last_commit, None).run().await
+        Stream::new(self, offset, last_commit, None).await?.run().await
     }
 
     fn set_phase(&self, phase: &str) {
@@ -182,24 +192,24 @@ impl Capture {
             tracing::warn!(tables, "the publication does not report changes of these captured tables");
         }
         self.host.set_detail("unpublished_tables", unpublished.into());
+        if let Err(error) = signals::table(&self.catalog, &self.settings).await {
+            self.settings.config.warnings().warn(incremental::SIGNAL_TABLE, error);
+        }
         Ok(())
     }
 
-    /// The captured tables. Of a partitioned table and its partitions, it has the side that the stream reports.
     pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
-        let mut tables = publication::captured(&self.catalog.tables().await?, &self.settings)?;
-        let is_via_root = match publication::find(&self.catalog, self.settings.publication()).await? {
-            Some(publication) => publication.is_via_root,
-            None => self.settings.config.flag("publish.via.partition.root"),
-        };
-        if is_via_root {
-            let captured: HashSet<u32> = tables.iter().map(|table| table.oid).collect();
-            tables.retain(|table| !table.ancestors.iter().any(|ancestor| captured.contains(ancestor)));
-        } else {
-            let ancestors: HashSet<u32> = tables.iter().flat_map(|table| table.ancestors.clone()).collect();
-            tables.retain(|table| !ancestors.contains(&table.oid));
-        }
-        Ok(tables)
+        publication::streamed(&self.catalog, &self.settings).await
+    }
+
+    pub(super) fn queue(&self) -> &Queue {
+        &self.queue
+    }
+
+    /// The next batch stores the change with its offset.
+    pub(super) fn queue_mut(&mut self) -> &mut Queue {
+        self.has_queue_changed = true;
+        &mut self.queue
     }
 
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
@@ -217,10 +227,15 @@ impl Capture {
         self.batch_bytes = 0;
         let count = self.events.records.len();
         let has_ddl = self.fingerprint.as_ref().is_some_and(|it| it.has_changed().unwrap_or(false));
-        if count == 0 && !has_ddl && self.last_offset.as_ref() == Some(offset) {
+        if count == 0 && !has_ddl && !self.has_queue_changed && self.last_offset.as_ref() == Some(offset) {
             return Ok(());
         }
+        if std::mem::take(&mut self.has_queue_changed) {
+            self.queue_text = self.queue.write();
+            self.host.set_detail("incremental_snapshot", self.queue.detail());
+        }
         let mut written = offset.write();
+        written.extend(self.queue_text.as_deref().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
         if let Some(fingerprint) = &mut self.fingerprint {
             written.insert(drift::OFFSET_KEY.to_owned(), fingerprint.borrow_and_update().as_str().into());
         }

@@ -226,17 +226,14 @@ impl Catalog {
 
     /// The primary key comes first, then the replica identity.
     pub(super) async fn unique_keys(&self, table: u32) -> Result<Vec<UniqueKey>> {
-        let key = |row: &Row| {
-            Ok(UniqueKey {
-                columns: get(row, 0)?,
-                types: get(row, 1)?,
-                is_total: get(row, 2)?,
-                is_replica_identity: get(row, 3)?,
-                is_primary: get(row, 4)?,
-                is_deferrable: get(row, 5)?,
-            })
-        };
-        self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(key).collect()
+        self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(unique_key).collect()
+    }
+
+    /// A column that the user declares to be unique, if it exists.
+    pub(super) async fn column_as_key(&self, table: u32, column: &str) -> Result<Option<UniqueKey>> {
+        let sql = "SELECT ARRAY[attname::text], ARRAY[format_type(atttypid, atttypmod)], attnotnull, false, false, false
+            FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2 AND attnum > 0";
+        self.query(sql, &[&table, &column]).await?.first().map(unique_key).transpose()
     }
 
     /// The current definition of a table. With `only`, it has no other columns. Otherwise it lacks the generated
@@ -349,6 +346,17 @@ impl Catalog {
         }
         Ok(resolved)
     }
+}
+
+fn unique_key(row: &Row) -> Result<UniqueKey> {
+    Ok(UniqueKey {
+        columns: get(row, 0)?,
+        types: get(row, 1)?,
+        is_total: get(row, 2)?,
+        is_replica_identity: get(row, 3)?,
+        is_primary: get(row, 4)?,
+        is_deferrable: get(row, 5)?,
+    })
 }
 
 /// The catalog has the order of the key's columns. The message has the primary key at the time of the change.

@@ -8,6 +8,7 @@ use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType};
 use super::connection::{Endpoint, SSL_MODES, Tls};
 use super::selection::Selection;
 use super::types::Modes;
+use crate::incremental;
 use crate::net::{ConfiguredFile, TlsFiles};
 
 /// Keys of Debezium that change the results and are not supported, with the values that change nothing.
@@ -56,8 +57,7 @@ fn number(name: &str, default: &str, range: std::ops::RangeInclusive<i64>, doc: 
 pub(super) fn keys() -> Vec<Key> {
     let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
     let tuning = TUNING.split(' ').map(|name| ignored(name, "it tunes Debezium's implementation")).collect();
-    let signals = ["signal.data.collection", "signal.enabled.channels"];
-    let signals = signals.map(|name| ignored(name, "signals are not supported")).to_vec();
+    let signals = incremental::keys();
     [connection_keys(), replication_keys(), selection_keys(), record_keys(), type_keys(), tuning, signals].concat()
 }
 
@@ -65,13 +65,13 @@ pub(super) fn keys() -> Vec<Key> {
 pub(super) fn other_keys() -> Vec<&'static str> {
     let own =
         ["column.mask.with.*", "column.mask.hash.*", "column.truncate.to.*", "snapshot.select.statement.overrides.*"];
-    UNSUPPORTED.iter().map(|(key, _)| *key).chain(own).collect()
+    UNSUPPORTED.iter().map(|(key, _)| *key).chain(own).chain(["signal.consumer.*"]).collect()
 }
 
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     const OVERRIDES: &str = "snapshot.select.statement.overrides";
     let (listed, queries) = (config.list(OVERRIDES), config.with_prefix(&format!("{OVERRIDES}.")));
-    let mut found = Vec::new();
+    let mut found = incremental::ineffective(config);
     for table in queries.keys().filter(|table| !listed.contains(&table.as_str())) {
         found.push(ConfigError::new(format!("{OVERRIDES}.{table}"), format!("`{OVERRIDES}` does not list the table")));
     }
@@ -208,6 +208,7 @@ pub(super) struct Settings {
     pub modes: Modes,
     /// The `application_name` of the streaming connection, which shows whose slot it is.
     pub application: String,
+    pub signal_table: Option<String>,
 }
 
 impl Settings {
@@ -218,7 +219,8 @@ impl Settings {
         let (selection, modes) = (Selection::new(config)?, Modes::new(config)?);
         // PostgreSQL keeps 63 printable ASCII characters.
         let application = format!("Vltava {}", context.name.escape_default()).chars().take(63).collect();
-        Ok(Settings { config: config.clone(), endpoint: endpoint(context).await?, selection, modes, application })
+        let (endpoint, signal_table) = (endpoint(context).await?, incremental::signal_table(config));
+        Ok(Settings { config: config.clone(), endpoint, selection, modes, application, signal_table })
     }
 
     /// Warns once for each kind of problem of a table or column.
@@ -250,10 +252,8 @@ impl Settings {
         self.snapshot_mode() != "initial_only"
     }
 
-    /// Whether a channel for Debezium's signals is set up. It changes no record until a signal is sent.
-    pub(super) fn expects_signals(&self) -> bool {
-        self.config.get("signal.data.collection").is_some()
-            || self.config.list("signal.enabled.channels").iter().any(|channel| !channel.eq_ignore_ascii_case("source"))
+    pub(super) fn is_signal_table(&self, schema: &str, name: &str) -> bool {
+        self.signal_table.as_ref().is_some_and(|table| table.eq_ignore_ascii_case(&format!("{schema}.{name}")))
     }
 
     pub(super) fn heartbeat_interval(&self) -> Option<Duration> {

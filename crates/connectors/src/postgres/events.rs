@@ -15,6 +15,8 @@ use super::types::{Binary, enum_schema, sort_as_java_hash_map};
 const VERSION: Text = Text::from_static("3.7.1.Final");
 const CONNECTOR: Text = Text::from_static("postgresql");
 const SNAPSHOT_MARKERS: &str = "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental";
+/// The marker of an incremental snapshot's rows, which have no LSN and belong to no transaction.
+pub(super) const INCREMENTAL: &str = "incremental";
 /// The position of `source` in an envelope, and of `snapshot` in `source`.
 const MARKER_PATH: [usize; 2] = [2, 4];
 
@@ -324,7 +326,7 @@ impl Events {
             schema.clone().into(),
             table.clone().into(),
             source.xid.into(),
-            Value::Int64(source.lsn.0 as i64),
+            (source.marker != INCREMENTAL).then_some(source.lsn.0 as i64).into(),
             Value::Null,
             source.origin.as_ref().map(|(name, _)| name.clone()).into(),
             source.origin.as_ref().map(|(_, lsn)| lsn.0 as i64).into(),
@@ -334,7 +336,7 @@ impl Events {
 
     /// Counts an event, and returns its `transaction` field.
     fn count(&mut self, table: &Text, source: &Source) -> Value {
-        let Some(counts) = &mut self.counts else { return Value::Null };
+        let Some(counts) = self.counts.as_mut().filter(|_| source.marker != INCREMENTAL) else { return Value::Null };
         let in_table = counts.by_table.entry(table.clone()).or_default();
         *in_table += 1;
         counts.total += 1;

@@ -8,9 +8,11 @@
 //!      └──────────────────── positions whose offsets are stored ──────┘
 //! ```
 
+mod backfill;
 mod backlog;
 mod capture;
 mod catalog;
+mod chunks;
 mod config;
 pub(crate) mod connection;
 mod drift;
@@ -21,6 +23,7 @@ mod pgoutput;
 mod publication;
 mod replication;
 mod selection;
+mod signals;
 mod slot;
 mod snapshot;
 mod stream;
@@ -28,6 +31,7 @@ mod table;
 mod task;
 mod topics;
 mod types;
+mod visibility;
 mod wire;
 
 use connect_api::{
@@ -36,6 +40,7 @@ use connect_api::{
 };
 use tokio_postgres::error::SqlState;
 
+use crate::incremental::{Queue, Signal};
 use catalog::Catalog;
 use config::Settings;
 use connection::{ConnectError, identifier};
@@ -79,7 +84,12 @@ impl Connector for PostgresConnector {
         if *partition != own {
             return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
         }
-        offset::Offset::read(offset).map(drop)
+        offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
+    }
+
+    async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
+        let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
+        signals::send(&Settings::load(context).await?, &signal).await
     }
 
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {

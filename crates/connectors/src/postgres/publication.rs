@@ -140,6 +140,23 @@ pub(super) fn captured(tables: &[Listed], settings: &Settings) -> Result<Vec<Lis
     Ok(captured)
 }
 
+/// The captured tables. Of a partitioned table and its partitions, it has the side that the stream reports.
+pub(super) async fn streamed(catalog: &Catalog, settings: &Settings) -> Result<Vec<Listed>> {
+    let mut tables = captured(&catalog.tables().await?, settings)?;
+    let is_via_root = match find(catalog, settings.publication()).await? {
+        Some(publication) => publication.is_via_root,
+        None => settings.config.flag("publish.via.partition.root"),
+    };
+    if is_via_root {
+        let captured: BTreeSet<u32> = tables.iter().map(|table| table.oid).collect();
+        tables.retain(|table| !table.ancestors.iter().any(|ancestor| captured.contains(ancestor)));
+    } else {
+        let ancestors: BTreeSet<u32> = tables.iter().flat_map(|table| table.ancestors.clone()).collect();
+        tables.retain(|table| !ancestors.contains(&table.oid));
+    }
+    Ok(tables)
+}
+
 /// The statements that set replica identities and the publication. The inner error says why they must not run.
 pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
     let (existing, mut tables) = (find(catalog, settings.publication()).await?, catalog.tables().await?);
@@ -170,6 +187,10 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
         }
     }
     let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
+    let signals = tables.iter().find(|it| it.is_logged && settings.is_signal_table(&it.schema, &it.name));
+    let signals = signals.filter(|it| target.blocks(it).is_none() && captured.iter().all(|other| other.oid != it.oid));
+    // Only for a new publication: a running connector may lack the right to add the table.
+    captured.extend(signals.filter(|_| existing.is_none()).cloned());
     let last = statement(existing, &target, &tables, &captured, settings);
     Ok(last.map(|last| statements.into_iter().chain(last).collect()))
 }

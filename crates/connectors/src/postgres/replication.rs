@@ -18,7 +18,7 @@ use super::wire::{Purpose, Reader, Wire, WireResult, Writer, literal, take};
 
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The first `server_version_num` whose pgoutput sends logical decoding messages.
-const MESSAGES_VERSION: u32 = 140_000;
+pub(super) const MESSAGES_VERSION: u32 = 140_000;
 
 pub(super) enum Item {
     /// An event, its position and its size in bytes.

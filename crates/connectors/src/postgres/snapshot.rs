@@ -32,11 +32,12 @@ pub(super) struct Snapshot {
 }
 
 /// The query for one table.
-struct Scan {
-    table: Table,
-    sql: String,
+pub(super) struct Scan {
+    pub table: Table,
+    /// The query up to the end of its WHERE clause.
+    pub select: String,
     /// The key that orders the rows, with the positions of its columns.
-    order: Option<(UniqueKey, Vec<usize>)>,
+    pub order: Option<(UniqueKey, Vec<usize>)>,
 }
 
 impl Snapshot {
@@ -126,8 +127,9 @@ impl Snapshot {
     async fn read(&mut self, capture: &mut Capture, listed: &Listed, total: usize) -> Result<()> {
         self.lock(listed).await?;
         let subset = self.subsets.remove(&listed.oid).unwrap_or_default();
-        let scan = Scan::new(capture, listed, subset, self.omitted, self.progress.cursor.as_ref()).await?;
-        self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.sql), b'H').await?;
+        let (settings, key) = (capture.settings.clone(), order(capture, listed).await?);
+        let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
+        self.wire.start_copy(&format!("COPY ({}) TO STDOUT", scan.after(self.progress.cursor.as_ref())), b'H').await?;
         let first_marker = match &self.progress {
             Progress { cursor: Some(_), .. } => "true",
             Progress { done, .. } if done.is_empty() => "first",
@@ -196,12 +198,13 @@ async fn order(capture: &Capture, table: &Listed) -> Result<Option<UniqueKey>> {
 }
 
 impl Scan {
-    async fn new(
+    pub(super) async fn new(
         capture: &mut Capture,
         listed: &Listed,
         subset: Subset,
         omitted: &str,
-        cursor: Option<&Cursor>,
+        key: Option<UniqueKey>,
+        query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
         let table = capture.table(definition)?;
@@ -210,11 +213,11 @@ impl Scan {
         }
         let columns = &table.definition.columns;
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
-        let order = order(capture, listed).await?.and_then(|key| {
+        let order = key.and_then(|key| {
             let positions: Vec<usize> = key.columns.iter().map(position).collect::<Option<_>>()?;
             Some((key, positions))
         });
-        let (from, available) = match capture.settings.snapshot_query(&listed.id()) {
+        let (from, available) = match query {
             Some(query) => (format!("({query}\n)"), Some(capture.catalog.result_columns(query).await?)),
             None => (listed.sql(), None),
         };
@@ -226,15 +229,20 @@ impl Scan {
             if is_needed && is_available { format!("t.{}", identifier(name)) } else { "NULL".to_owned() }
         };
         let list: Vec<String> = columns.iter().map(|column| &column.name).enumerate().map(select).collect();
-        let mut sql = format!("SELECT {} FROM {from} t WHERE ({row_filter})", list.join(", "));
-        if let Some((key, positions)) = &order {
-            let names = positions.iter().map(|index| list[*index].as_str()).collect::<Vec<_>>().join(", ");
+        Ok(Scan { select: format!("SELECT {} FROM {from} t WHERE ({row_filter})", list.join(", ")), table, order })
+    }
+
+    /// The query for the rows after a cursor.
+    fn after(&self, cursor: Option<&Cursor>) -> String {
+        let mut sql = self.select.clone();
+        if let Some((key, _)) = &self.order {
+            let names = Vec::from_iter(key.columns.iter().map(|name| format!("t.{}", identifier(name)))).join(", ");
             if let Some(cursor) = cursor.filter(|cursor| cursor.columns == key.columns) {
                 sql += &format!(" AND ({names}) > {}", row_literal(key, &cursor.values));
             }
             sql += &format!(" ORDER BY {names}");
         }
-        Ok(Scan { table, sql, order })
+        sql
     }
 
     /// Without an order, each restart would send the same rows again and fail at the same value.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use connect_api::{Error, Result};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::backfill::Backfill;
 use super::backlog::Unread;
 use super::capture::Capture;
 use super::catalog::Definition;
@@ -14,8 +15,9 @@ use super::events::{Source, now_us};
 use super::offset::{Lsn, Offset, Partial};
 use super::pgoutput::{Cell, Change, Event, Relation};
 use super::replication::{Feed, Item};
-use super::slot;
 use super::table::Table;
+use super::visibility::Streamed;
+use super::{signals, slot};
 
 /// The pause after the socket was empty. It turns many small reads and batches into a few large ones.
 const LINGER: Duration = Duration::from_millis(2);
@@ -36,6 +38,9 @@ pub(super) struct Stream<'a> {
     backlog: Option<Backlog>,
     /// `None` for a table that is not captured.
     tables: HashMap<u32, Option<(Relation, Table)>>,
+    /// The OID of the signal table, once the server has described it.
+    signal_table: Option<u32>,
+    backfill: Backfill,
     source: Source,
     last_commit: Option<Lsn>,
     /// The last event of the open transaction.
@@ -47,13 +52,15 @@ pub(super) struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     /// `last_commit` is the end of the previous transaction, if one has been streamed.
-    pub(super) fn new(
+    pub(super) async fn new(
         capture: &'a mut Capture,
         offset: Offset,
         last_commit: Option<Lsn>,
         backlog: Option<Backlog>,
-    ) -> Stream<'a> {
-        Stream {
+    ) -> Result<Stream<'a>> {
+        Ok(Stream {
+            backfill: Backfill::new(Streamed::new(&capture.catalog).await?),
+            signal_table: None,
             capture,
             processed: offset.partial,
             offset,
@@ -63,7 +70,7 @@ impl<'a> Stream<'a> {
             last_commit,
             current: None,
             next_heartbeat: Instant::now(),
-        }
+        })
     }
 
     /// Streams until the end of the backlog, or until an error if there is no backlog.
@@ -77,7 +84,9 @@ impl<'a> Stream<'a> {
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
         loop {
-            let has_more = timeout(tick, feed.fill()).await.unwrap_or(Ok(false))?;
+            let is_busy = self.backfill.step(self.capture, &self.offset, self.backlog.is_none()).await?;
+            let wait = if is_busy { Duration::ZERO } else { tick };
+            let has_more = timeout(wait, feed.fill()).await.unwrap_or(Ok(false))?;
             while let Some(item) = feed.buffered()? {
                 if self.process(item).await?.is_break() {
                     return self.capture.flush(&self.offset).await;
@@ -91,7 +100,7 @@ impl<'a> Stream<'a> {
             if (has_records && !has_more) || self.capture.last_flush.elapsed() >= IDLE_OFFSET_INTERVAL {
                 self.capture.flush(&self.offset).await?;
             }
-            if !has_more {
+            if !has_more && !is_busy {
                 sleep(LINGER).await;
             }
         }
@@ -149,7 +158,16 @@ impl<'a> Stream<'a> {
                     Some(_) => "UPDATE",
                     None => "DELETE",
                 };
+                if self.capture.queue().current().is_some()
+                    && let Some(Some((_, table))) = self.tables.get(&change.table)
+                {
+                    self.backfill.before_change(self.capture, &self.offset, table, &change).await?;
+                }
                 let repeated = self.advance(lsn, kind);
+                if self.signal_table == Some(change.table) && change.is_insert && repeated.is_none() {
+                    let signal = signals::of_row(change.new.as_deref().unwrap_or_default());
+                    self.backfill.signal(self.capture, signal).await?;
+                }
                 // Repeated events are built again only for their counts.
                 if repeated.is_none() || self.capture.events.counts_events() {
                     self.change(&change).await?;
@@ -158,6 +176,7 @@ impl<'a> Stream<'a> {
             }
             Event::Truncate(tables) => {
                 for oid in tables {
+                    self.backfill.release(self.capture, &self.offset, oid, None).await?;
                     let repeated = self.advance(lsn, "TRUNCATE");
                     if let Some(Some((_, table))) = self.tables.get(&oid) {
                         self.capture.events.truncate(table, &self.source);
@@ -171,7 +190,12 @@ impl<'a> Stream<'a> {
                     (self.source.time_us, self.source.xid, self.source.origin) = (now_us(), None, None);
                     self.complete(lsn);
                 }
-                if self.capture.settings.selection.messages.allows(&prefix)? {
+                if let Some(slot) = prefix.strip_prefix(signals::MESSAGE_PREFIX) {
+                    let settings = &self.capture.settings;
+                    if slot == settings.slot() && settings.signal_table.is_none() && repeated.is_none() {
+                        self.backfill.signal(self.capture, signals::of_message(&content)).await?;
+                    }
+                } else if self.capture.settings.selection.messages.allows(&prefix)? {
                     self.capture.events.message(prefix, content, &self.source);
                 }
                 self.discard(repeated);
@@ -181,6 +205,7 @@ impl<'a> Stream<'a> {
     }
 
     fn begin(&mut self, time_us: i64, xid: u32, lsn: Lsn) {
+        self.backfill.begin(xid);
         (self.source.time_us, self.source.xid, self.source.origin) = (time_us, Some(xid.into()), None);
         self.source.locate(self.last_commit, lsn);
         self.current = Some(Partial { xid, lsn, count: 0, kind: "BEGIN" });
@@ -223,6 +248,11 @@ impl<'a> Stream<'a> {
         if self.tables.len() >= MAX_TABLES {
             return Err(Error::failed(format!("the stream has described {MAX_TABLES} tables, which is the limit")));
         }
+        if self.capture.settings.is_signal_table(&relation.schema, &relation.name) {
+            self.signal_table = Some(relation.oid);
+        }
+        // After DDL, the same key can have another text.
+        self.backfill.release(self.capture, &self.offset, relation.oid, None).await?;
         if !self.capture.settings.selection.captures(&relation.schema, &relation.name)? {
             self.tables.insert(relation.oid, None);
             return Ok(());

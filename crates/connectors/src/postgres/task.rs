@@ -14,12 +14,10 @@ use super::config::Settings;
 use super::drift::Drift;
 use super::offset::{self, Lsn, Offset, Progress};
 use super::slot;
+use crate::incremental::{Queue, topic};
 
 /// The time between updates of the slot's details in the task's status.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
-
-const NO_SIGNALS: &str = "signals are ignored, so they start no incremental snapshot; to read a table again, run a \
-    second connector with the same `topic.prefix` and `snapshot.mode=initial_only`";
 
 pub(super) struct PostgresTask {
     settings: Arc<Settings>,
@@ -38,10 +36,6 @@ impl PostgresTask {
         let catalog = Catalog::connect(&settings.endpoint).await?;
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
         let (settings, host) = (Arc::new(settings), context.host);
-        if settings.expects_signals() {
-            tracing::warn!(connector = context.connector.name, "{NO_SIGNALS}");
-            host.set_detail("signals", NO_SIGNALS.into());
-        }
         let start = if context.is_trial {
             Start::SnapshotOnly(Progress::default())
         } else {
@@ -57,6 +51,13 @@ impl PostgresTask {
             let drift = Drift::new(settings.clone(), catalog.clone()).await?;
             if let Some(previous) = host.offset(&offset::partition(settings.prefix())).await? {
                 drift.check_stored(&previous);
+                *capture.queue_mut() = Queue::read(&previous)?;
+            }
+            if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {
+                let (sender, signals) = mpsc::channel(1);
+                capture.queue_mut().topic = Some(position.clone());
+                capture.signals = Some(signals);
+                background.spawn(topic::read(context.connector, position, sender));
             }
             capture.fingerprint = Some(drift.subscribe());
             background.spawn(drift.run());

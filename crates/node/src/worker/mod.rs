@@ -6,6 +6,7 @@ pub mod mirror;
 mod rest;
 pub mod serve;
 mod show;
+mod snapshot;
 mod trial;
 
 use std::process::ExitCode;
@@ -42,6 +43,7 @@ enum Verb {
     Stop(manage::Names),
     Restart(manage::Restart),
     Offsets(manage::Offsets),
+    Snapshot(snapshot::Snapshot),
     /// Delete connectors. Their offsets remain.
     #[command(after_help = "Examples:\n  vltava connect delete orders-to-s3")]
     Delete(manage::Names),
@@ -62,6 +64,7 @@ impl Connect {
             Verb::Stop(names) => names.change(Some("stop"), "Stopped"),
             Verb::Restart(verb) => verb.run(),
             Verb::Offsets(verb) => verb.run(),
+            Verb::Snapshot(verb) => verb.run(),
             Verb::Delete(names) => names.change(None, "Deleted"),
             Verb::Plugins(verb) => verb.run(),
         };

@@ -162,13 +162,13 @@ async fn snapshot_has_only_the_rows_and_columns_that_the_publication_reports() {
 }
 
 #[tokio::test]
-async fn connector_with_a_signal_table_runs_and_reports_that_signals_are_ignored() {
+async fn connector_with_a_missing_signal_table_runs_and_warns() {
     let Some(mut fixture) = Fixture::new(ONE_ROW, &[("signal.data.collection", "public.signals")]).await else {
         return;
     };
     fixture.start().await.unwrap();
     assert_eq!(lines(&fixture.take(1).await), ["r {id=1} null {id=1}"]);
-    assert!(fixture.host.stored().details["signals"].to_string().contains("ignored"));
+    assert!(fixture.host.warnings().messages()["signal.data.collection"].contains("CREATE TABLE"));
 }
 
 #[tokio::test]

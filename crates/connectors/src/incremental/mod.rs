@@ -1,0 +1,70 @@
+//! Incremental snapshots, as far as they do not depend on the database.
+//!
+//! A [`Signal`] adds tables to the [`Queue`], which is stored with each source offset. The connector reads the first
+//! table in chunks, in key order. It keeps each chunk in a [`Window`] while it continues to stream:
+//!
+//! 1. The read must see every transaction that has been streamed. Otherwise an old row would replace a newer one.
+//! 2. Before a change that the read did not see, the connector emits the row of that key. It does not drop the row,
+//!    because the change may lack large values. If it cannot tell the key, it emits all rows.
+//! 3. When the stream has passed every transaction that the read saw, it emits the other rows and advances the queue.
+
+mod queue;
+mod signal;
+pub(crate) mod topic;
+mod window;
+
+use connect_api::{Config, ConfigError, Key, KeyType};
+
+pub use queue::snapshot_outcome;
+pub(crate) use queue::{Job, OFFSET_KEY, Progress, Queue};
+pub(crate) use signal::{Action, Signal};
+pub(crate) use window::Window;
+
+/// The values of a key's columns as text. Only the database knows their order.
+pub(crate) type RowKey = Vec<String>;
+
+pub(crate) const CHUNK_SIZE: &str = "incremental.snapshot.chunk.size";
+pub(crate) const SIGNAL_TABLE: &str = "signal.data.collection";
+const CHANNELS: &str = "signal.enabled.channels";
+
+pub(crate) fn keys() -> Vec<Key> {
+    let text = |name, doc| Key::new(name, KeyType::String, doc);
+    let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
+    vec![
+        text(SIGNAL_TABLE, "A table whose inserted rows are signals. Its columns are id, type and data."),
+        Key::new(CHANNELS, KeyType::List, "Where signals come from: `source`, `kafka` or both.").default("source"),
+        text("signal.kafka.topic", "A topic with one partition. The default is `topic.prefix` plus `-signal`."),
+        text(topic::SERVERS, "The brokers of the signal topic. `signal.consumer.*` configures the client."),
+        Key::new(CHUNK_SIZE, KeyType::Int, "The most rows that an incremental snapshot reads at once.")
+            .default("1024")
+            .within(1..=i32::MAX.into()),
+        ignored("read.only", "a snapshot never writes to a table").default("true"),
+        ignored("incremental.snapshot.watermarking.strategy", "a snapshot writes no watermarks"),
+        ignored("incremental.snapshot.allow.schema.changes", "schema changes are always allowed").default("true"),
+        ignored("signal.kafka.groupId", "the position in the topic is part of the source offset"),
+        ignored("signal.kafka.poll.timeout.ms", "signals are read as they arrive"),
+        ignored("signal.poll.interval.ms", "signals are read as they arrive"),
+    ]
+}
+
+fn has_channel(config: &Config, name: &str) -> bool {
+    config.list(CHANNELS).iter().any(|channel| channel.eq_ignore_ascii_case(name))
+}
+
+/// The name of the signal table without quotes, if that channel is enabled.
+pub(crate) fn signal_table(config: &Config) -> Option<String> {
+    config.get(SIGNAL_TABLE).filter(|_| has_channel(config, "source")).map(|name| name.replace('"', ""))
+}
+
+pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
+    let mut found = Vec::new();
+    for (key, channel) in [(SIGNAL_TABLE, "source"), ("signal.kafka.topic", "kafka"), (topic::SERVERS, "kafka")] {
+        if !has_channel(config, channel) {
+            found.push(ConfigError::new(key, format!("it needs `{channel}` in `{CHANNELS}`")));
+        }
+    }
+    if config.list(CHANNELS).iter().any(|channel| !matches!(&*channel.to_lowercase(), "source" | "kafka")) {
+        found.push(ConfigError::new(CHANNELS, "only the channels `source` and `kafka` are supported"));
+    }
+    found
+}

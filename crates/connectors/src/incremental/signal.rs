@@ -1,0 +1,124 @@
+//! Debezium's signals, and the tables that they select.
+
+use connect_api::{Error, Pattern, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Job;
+
+/// A signal as it arrives on any channel.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Signal {
+    #[serde(default)]
+    pub id: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// An object, or the JSON text of one.
+    #[serde(default)]
+    pub data: Value,
+}
+
+/// What a signal requests.
+#[derive(Debug)]
+pub(crate) enum Action {
+    Execute(Request),
+    Stop(Request),
+    Pause,
+    Resume,
+    /// A `log` signal, or a watermark of Debezium.
+    Nothing,
+}
+
+/// The `data` of a signal.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(crate) struct Request {
+    data_collections: Vec<String>,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    additional_conditions: Option<Vec<Condition>>,
+    /// Debezium 2's filter for all tables.
+    additional_condition: Option<String>,
+    surrogate_key: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Condition {
+    data_collection: String,
+    filter: String,
+}
+
+impl Signal {
+    /// Errors are of the kind `Data`, here and in [`Request`].
+    pub(crate) fn action(&self) -> Result<Action> {
+        let request = || {
+            let parsed = match &self.data {
+                Value::Null => Ok(Request::default()),
+                Value::String(text) => serde_json::from_str(text),
+                data => Request::deserialize(data),
+            };
+            parsed.map_err(|error| Error::data(format!("the signal's data is invalid: {error}")))
+        };
+        match self.kind.trim() {
+            "execute-snapshot" => request().map(Action::Execute),
+            "stop-snapshot" => request().map(Action::Stop),
+            "pause-snapshot" => Ok(Action::Pause),
+            "resume-snapshot" => Ok(Action::Resume),
+            "log" | "snapshot-window-open" | "snapshot-window-close" => Ok(Action::Nothing),
+            _ => Err(Error::data("use the type execute-snapshot, stop-snapshot, pause-snapshot or resume-snapshot")),
+        }
+    }
+}
+
+impl Request {
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.kind.as_ref().is_some_and(|kind| kind.eq_ignore_ascii_case("blocking"))
+    }
+
+    /// Whether it contains SQL.
+    pub(crate) fn has_filter(&self) -> bool {
+        self.additional_condition.is_some() || self.additional_conditions.as_ref().is_some_and(|all| !all.is_empty())
+    }
+
+    /// Those of `tables` that it names, or all if it names none.
+    pub(super) fn among(&self, tables: &[String]) -> Result<Vec<String>> {
+        let named: Vec<_> = self.data_collections.iter().map(|name| select(name, tables)).collect::<Result<_>>()?;
+        Ok(if named.is_empty() { tables.to_vec() } else { named.concat() })
+    }
+
+    /// A job for each of the `captured` tables that it names.
+    pub(crate) fn jobs(&self, captured: &[String]) -> Result<Vec<Job>> {
+        let find = |name: &str| {
+            let remedy = "name it with its schema, and check `table.include.list`";
+            let tables = Some(select(name, captured)?).filter(|tables| !tables.is_empty());
+            tables.ok_or_else(|| Error::data(format!("`{name}` matches no captured table; {remedy}")))
+        };
+        let given = |text: Option<&String>| text.filter(|text| !text.trim().is_empty()).cloned();
+        let (filter, key) = (given(self.additional_condition.as_ref()), given(self.surrogate_key.as_ref()));
+        let (mut jobs, mut seen) = (Vec::new(), std::collections::HashSet::new());
+        for name in &self.data_collections {
+            for table in find(name)?.into_iter().filter(|table| seen.insert(table.clone())) {
+                jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), signal: String::new() });
+            }
+        }
+        // The first condition for a table counts.
+        for condition in self.additional_conditions.iter().flatten().rev() {
+            let tables = find(&condition.data_collection)?;
+            for job in jobs.iter_mut().filter(|job| tables.contains(&job.table)) {
+                job.filter = given(Some(&condition.filter));
+            }
+        }
+        if jobs.is_empty() { Err(Error::data("list the tables in the signal's `data-collections`")) } else { Ok(jobs) }
+    }
+}
+
+/// The table with this name, or else those that match it as a pattern.
+fn select(name: &str, tables: &[String]) -> Result<Vec<String>> {
+    let plain = name.trim().replace('"', "");
+    if tables.contains(&plain) {
+        return Ok(vec![plain]);
+    }
+    let pattern = Pattern::new(&format!("(?i){plain}")).map_err(Error::data)?;
+    tables.iter().filter_map(|table| pattern.matches(table).map(|is| is.then(|| table.clone())).transpose()).collect()
+}

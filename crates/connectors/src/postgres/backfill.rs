@@ -1,0 +1,218 @@
+//! Runs incremental snapshots beside the stream, by the rules in [`crate::incremental`].
+
+use std::time::Duration;
+
+use connect_api::{Error, ErrorKind, Result};
+use tokio::time::{Instant, sleep};
+
+use super::capture::Capture;
+use super::catalog::Listed;
+use super::chunks::{Chunk, Reader, row_key};
+use super::events::{INCREMENTAL, Source, now_us};
+use super::offset::Offset;
+use super::pgoutput::{Cell, Change};
+use super::table::Table;
+use super::visibility::Streamed;
+use crate::incremental::{Action, Job, Progress, RowKey, Signal};
+
+/// The stream pauses for these times until its last transactions are visible.
+const VISIBILITY_WAITS_MS: [u64; 5] = [1, 4, 15, 60, 200];
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The detail of the status that says why the next chunk cannot be read.
+const DELAY_DETAIL: &str = "incremental_snapshot_delay";
+
+pub(super) struct Backfill {
+    streamed: Streamed,
+    /// The transaction that is being streamed.
+    xid: u32,
+    reader: Option<Reader>,
+    chunk: Option<Chunk>,
+    next_attempt: Instant,
+}
+
+impl Backfill {
+    pub(super) fn new(streamed: Streamed) -> Backfill {
+        Backfill { streamed, xid: 0, reader: None, chunk: None, next_attempt: Instant::now() }
+    }
+
+    pub(super) fn begin(&mut self, xid: u32) {
+        self.xid = xid;
+        self.streamed.push(xid);
+    }
+
+    /// An invalid signal gets a warning. Failing would stop the stream at it for ever.
+    pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
+        let (id, outcome) = match signal {
+            Ok(signal) => (signal.id.clone(), self.apply(capture, &signal).await),
+            Err(error) => (String::new(), Err(error)),
+        };
+        match outcome {
+            Err(error) if error.kind == ErrorKind::Data => {
+                capture.settings.warn(&format!("{id:.64}"), "rejected signal", &error);
+                capture.queue_mut().record(&id, 0, Some(&error.message));
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn apply(&mut self, capture: &mut Capture, signal: &Signal) -> Result<()> {
+        if !signal.kind.starts_with("snapshot-window") {
+            let text = signal.data.as_str().or(signal.data["message"].as_str()).filter(|_| signal.kind == "log");
+            tracing::info!(id = signal.id, kind = signal.kind, text, "received a signal");
+        }
+        match signal.action()? {
+            Action::Execute(request) => {
+                if request.is_blocking() {
+                    capture.settings.warn("signal", "blocking", "a blocking snapshot runs as an incremental one");
+                }
+                let captured: Vec<String> = capture.tables().await?.iter().map(Listed::id).collect();
+                return capture.queue_mut().add(&signal.id, request.jobs(&captured)?);
+            }
+            Action::Stop(request) => capture.queue_mut().stop(&request)?,
+            Action::Pause => capture.queue_mut().is_paused = capture.queue().current().is_some(),
+            Action::Resume => capture.queue_mut().is_paused = false,
+            Action::Nothing => return Ok(()),
+        }
+        (self.reader, self.chunk) = (None, None);
+        capture.host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
+        Ok(())
+    }
+
+    /// Emits the chunk if the stream has passed it, and reads the next if `may_read`. Returns whether the next call
+    /// has work without further input.
+    pub(super) async fn step(&mut self, capture: &mut Capture, offset: &Offset, may_read: bool) -> Result<bool> {
+        if self.streamed.needs_pruning() {
+            self.streamed.prune(&capture.catalog).await?;
+        }
+        if let Some((signal, position)) = capture.signals.as_mut().and_then(|signals| signals.try_recv().ok()) {
+            self.signal(capture, signal).await?;
+            capture.queue_mut().topic = Some(position);
+        }
+        if self.is_due(offset) {
+            self.close(capture, offset).await?;
+        }
+        let may_read = may_read && self.chunk.is_none() && !capture.queue().is_paused;
+        let job = capture.queue().current().filter(|_| may_read && Instant::now() >= self.next_attempt).cloned();
+        if let Some(job) = job {
+            let mut waiting = None;
+            match self.read(capture, &job).await.map_err(classify) {
+                Ok(()) => {}
+                Err(error) if error.kind == ErrorKind::Failed => return Err(error),
+                Err(error) if error.kind == ErrorKind::Retriable => {
+                    (waiting, self.next_attempt) = (Some(error.message), Instant::now() + RETRY_BACKOFF);
+                }
+                Err(error) => {
+                    capture.settings.warn(&job.table, "incomplete snapshot", &error);
+                    capture.queue_mut().finish(Some(&error.message));
+                }
+            }
+            capture.host.set_detail(DELAY_DETAIL, waiting.into());
+        }
+        Ok(self.is_due(offset))
+    }
+
+    fn is_due(&self, offset: &Offset) -> bool {
+        self.chunk.as_ref().is_some_and(|chunk| chunk.end <= offset.resume)
+    }
+
+    async fn read(&mut self, capture: &mut Capture, job: &Job) -> Result<()> {
+        let mut waits = VISIBILITY_WAITS_MS.into_iter().map(Duration::from_millis);
+        while let Some(xid) = self.streamed.prune(&capture.catalog).await? {
+            sleep(waits.next().ok_or_else(|| Error::retriable(format!("transaction {xid} has not ended")))?).await;
+        }
+        let mut reader = match self.reader.take() {
+            Some(reader) => reader,
+            None => Reader::open(capture, job).await?,
+        };
+        self.chunk = Some(reader.read(&mut capture.queue_mut().progress).await?);
+        self.reader = Some(reader);
+        Ok(())
+    }
+
+    async fn close(&mut self, capture: &mut Capture, offset: &Offset) -> Result<()> {
+        self.emit(capture, offset, None).await?;
+        let Some(Chunk { progress, .. }) = self.chunk.take() else { return Ok(()) };
+        let queue = capture.queue_mut();
+        let moved = queue.progress.moved.drain(..).skip(progress.moved.len()).collect();
+        queue.progress = Progress { moved, ..progress };
+        if queue.progress.is_at_end && queue.progress.moved.is_empty() {
+            queue.finish(None);
+            self.reader = None;
+        }
+        capture.flush(offset).await
+    }
+
+    /// Emits the rows that must precede a change, and notes a row that it moves.
+    pub(super) async fn before_change(
+        &mut self,
+        capture: &mut Capture,
+        offset: &Offset,
+        table: &Table,
+        change: &Change,
+    ) -> Result<()> {
+        let (queue, columns) = (capture.queue(), &table.definition.columns);
+        if queue.progress.columns.is_empty() || queue.current().is_none_or(|job| *job.table != *table.id) {
+            return self.release(capture, offset, change.table, None).await;
+        }
+        let position = |name: &String| columns.iter().position(|column| column.name == *name);
+        let positions: Option<Vec<usize>> = queue.progress.columns.iter().map(position).collect();
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let key = |cells: Option<&[Cell]>| row_key(positions.as_ref()?, cells?);
+        // An update without an old row has kept its replica identity.
+        let has_old_key = positions.iter().flatten().all(|index| columns[*index].is_identity);
+        let (from, to) = (key(old.or(new)).filter(|_| has_old_key), key(new.or(old)));
+        let keys: Option<Vec<RowKey>> = [from.clone(), to.clone()].into_iter().collect();
+        self.release(capture, offset, change.table, keys.as_deref()).await?;
+        if from != to
+            && new.is_some_and(|cells| cells.contains(&Cell::Unchanged))
+            && !to.is_some_and(|to| capture.queue_mut().progress.note_move(from.as_ref(), to))
+        {
+            table.warn("snapshot restart", "too many key updates lacked a TOAST value; set REPLICA IDENTITY FULL");
+            (capture.queue_mut().progress, self.chunk) = (Progress::default(), None);
+        }
+        Ok(())
+    }
+
+    /// Emits some or all of a table's rows, if the chunk did not see the transaction that is being streamed.
+    pub(super) async fn release(
+        &mut self,
+        capture: &mut Capture,
+        offset: &Offset,
+        table: u32,
+        keys: Option<&[RowKey]>,
+    ) -> Result<()> {
+        if self.reader.as_ref().is_some_and(|reader| reader.table.definition.oid == table)
+            && self.chunk.as_ref().is_some_and(|chunk| !chunk.visibility.sees(self.xid))
+        {
+            self.emit(capture, offset, keys).await?;
+        }
+        Ok(())
+    }
+
+    async fn emit(&mut self, capture: &mut Capture, offset: &Offset, keys: Option<&[RowKey]>) -> Result<()> {
+        let (Some(reader), Some(chunk)) = (&self.reader, &mut self.chunk) else { return Ok(()) };
+        let mut source = Source::new(INCREMENTAL);
+        source.time_us = now_us();
+        source.locate(Some(offset.resume), offset.resume);
+        for (cells, bytes) in chunk.window.take(keys) {
+            if capture.is_full() {
+                capture.flush(offset).await?;
+            }
+            capture.batch_bytes += bytes;
+            capture.events.row("r", &reader.table, &cells, &source)?;
+        }
+        Ok(())
+    }
+}
+
+/// A lock or a conflict delays the snapshot, and a failure of the server restarts the task. Other errors of a query,
+/// such as a wrong filter or a missing permission, end only this table.
+fn classify(error: Error) -> Error {
+    let kind = match error.message.rsplit_once("(SQLSTATE ").and_then(|(_, code)| code.get(..5)?.split_at_checked(2)) {
+        None | Some(("08" | "57" | "58", _)) => error.kind,
+        Some(("40" | "53", _) | ("55", "P03")) => ErrorKind::Retriable,
+        Some(_) => ErrorKind::Data,
+    };
+    Error { kind, ..error }
+}

@@ -1,0 +1,193 @@
+//! Reads the chunks of an incremental snapshot, each in a short read-only transaction.
+
+use connect_api::{Error, Result};
+
+use super::backlog::row_literal;
+use super::capture::Capture;
+use super::catalog::{Catalog, Listed, UniqueKey};
+use super::connection::identifier;
+use super::offset::Lsn;
+use super::pgoutput::{Cell, copy_row};
+use super::publication;
+use super::snapshot::Scan;
+use super::table::Table;
+use super::visibility::{self, Visibility};
+use super::wire::{Purpose, Wire, literal};
+use crate::incremental::{CHUNK_SIZE, Job, Progress, RowKey, Window};
+
+/// A position after all visible commits. The server streams only flushed WAL. If some is not flushed, this takes a
+/// transaction id, whose commit record makes the WAL writer flush it.
+const WAL_END: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+    WHEN pg_current_wal_insert_lsn() <= pg_current_wal_flush_lsn() THEN pg_current_wal_flush_lsn()
+    WHEN pg_current_xact_id() IS NOT NULL THEN pg_current_wal_insert_lsn() END";
+
+/// The cells of a row, and its size in bytes.
+pub(super) type Row = (Vec<Cell>, usize);
+
+pub(super) struct Chunk {
+    pub window: Window<Row>,
+    pub visibility: Visibility,
+    /// The stream has passed all that the chunk contains when it is here.
+    pub end: Lsn,
+    /// The progress after it. `moved` has the keys that it covers.
+    pub progress: Progress,
+}
+
+/// The connection and the query for one definition of one table.
+pub(super) struct Reader {
+    pub table: Table,
+    wire: Wire,
+    listed: Listed,
+    key: UniqueKey,
+    positions: Vec<usize>,
+    /// The query up to the end of its WHERE clause.
+    select: String,
+    fingerprint: String,
+    max_rows: usize,
+    /// The rows to request next, which are fewer if they are large.
+    limit: usize,
+}
+
+/// The key in whose order a job reads its table. An error of the kind `Data` says why there is none.
+pub(super) async fn order(catalog: &Catalog, table: &Listed, job: &Job) -> Result<UniqueKey> {
+    let key = match (catalog.unique_keys(table.oid).await?.into_iter().find(|key| key.is_total), &job.surrogate_key) {
+        (None, Some(column)) => catalog.column_as_key(table.oid, column.trim_matches('"')).await?,
+        (key, _) => key,
+    };
+    key.ok_or_else(|| Error::data("the table needs a unique NOT NULL key, or one of its columns as `surrogate-key`"))
+}
+
+/// An expression whose value changes with the table's definition.
+fn fingerprint(table: &Listed) -> String {
+    let name = literal(&format!("{}.{}", identifier(&table.schema), identifier(&table.name)));
+    let catalogs = [("pg_attribute", "attrelid"), ("pg_index", "indrelid"), ("pg_publication_rel", "prrelid")];
+    let versions = catalogs.map(|(catalog, column)| {
+        format!("ARRAY(SELECT xmin::text FROM {catalog} WHERE {column} = {}::oid ORDER BY 1)", table.oid)
+    });
+    format!("concat(to_regclass({name})::oid, {}, (SELECT count(*) FROM pg_enum))", versions.join(", "))
+}
+
+impl Reader {
+    pub(super) async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
+        let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
+        let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
+        let listed = listed.ok_or_else(|| Error::data("the table was dropped or renamed, or is no longer captured"))?;
+        let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
+        // The stream waits while this connection does.
+        wire.query(&format!("SET lock_timeout = '200ms'; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
+        let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
+        let key = order(&catalog, &listed, job).await?;
+        let subset = publication::subsets(&catalog, &settings).await?.remove(&listed.oid).unwrap_or_default();
+        let omitted = publication::omitted_columns(&catalog, &settings).await?;
+        let Scan { table, mut select, order } = Scan::new(capture, &listed, subset, omitted, Some(key), None).await?;
+        let (key, positions) = order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?;
+        if let Some(filter) = &job.filter {
+            // A text that parses without the parentheses cannot close them.
+            catalog.result_columns(&format!("{select} AND {filter}")).await?;
+            select += &format!(" AND ({filter}\n)");
+        }
+        let max_rows = settings.config.count(CHUNK_SIZE);
+        Ok(Reader { table, wire, listed, key, positions, select, fingerprint, max_rows, limit: max_rows })
+    }
+
+    /// The key's columns in SQL, each with a suffix.
+    fn columns(&self, suffix: &str) -> String {
+        Vec::from_iter(self.key.columns.iter().map(|name| format!("t.{}{suffix}", identifier(name)))).join(", ")
+    }
+
+    /// Reads the chunk after `progress`, which it initializes for a new table. It is useless after an error.
+    pub(super) async fn read(&mut self, progress: &mut Progress) -> Result<Chunk> {
+        // The lock precedes the snapshot, to which a table that is rewritten later would look empty.
+        let begin = format!(
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; LOCK {} IN ACCESS SHARE MODE; SELECT {}, {}",
+            self.listed.sql(),
+            fingerprint(&self.listed),
+            visibility::CURRENT
+        );
+        let visibility = match &self.wire.query(&begin).await?[..] {
+            [fingerprint, current] if *fingerprint == self.fingerprint => Visibility::parse(current)?,
+            _ => return Err(Error::retriable("the table's definition has changed")),
+        };
+        let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
+        if progress.order != order || progress.columns != self.key.columns {
+            let (columns, estimated_rows) = (self.key.columns.clone(), self.listed.estimated_rows);
+            *progress = Progress { columns, order, estimated_rows, maximum: self.maximum().await?, ..Progress::default() };
+        }
+        let (mut window, mut next) = (Window::new(), Progress { moved: Vec::new(), ..progress.clone() });
+        self.read_range(&mut window, &mut next).await?;
+        for key in &progress.moved {
+            self.start(&format!("({}) = {}", self.columns(""), row_literal(&self.key, key))).await?;
+            while let Some((key, row @ (_, bytes))) = self.next().await? {
+                window.push(key, row, bytes);
+            }
+            next.moved.push(key.clone());
+            if window.is_full() {
+                break;
+            }
+        }
+        let end = self.wire.query(&format!("COMMIT; {WAL_END}")).await?.concat().parse()?;
+        Ok(Chunk { window, visibility, end, progress: next })
+    }
+
+    /// Nulls sort last, so this also finds those of a surrogate key.
+    async fn maximum(&mut self) -> Result<Option<RowKey>> {
+        self.start(&format!("true ORDER BY {} LIMIT 1", self.columns(" DESC"))).await?;
+        let mut maximum = None;
+        while let Some((key, _)) = self.next().await? {
+            maximum = Some(key);
+        }
+        Ok(maximum)
+    }
+
+    async fn read_range(&mut self, window: &mut Window<Row>, progress: &mut Progress) -> Result<()> {
+        progress.is_at_end |= progress.maximum.is_none();
+        let Some(maximum) = progress.maximum.as_ref().filter(|_| !progress.is_at_end) else { return Ok(()) };
+        let columns = self.columns("");
+        let mut range = format!("({columns}) <= {}", row_literal(&self.key, maximum));
+        if let Some(last) = &progress.last {
+            range += &format!(" AND ({columns}) > {}", row_literal(&self.key, last));
+        }
+        // The additional row shows whether the table goes on, and whether the last key is unique.
+        self.start(&format!("{range} ORDER BY {columns} LIMIT {}", self.limit + 1)).await?;
+        let mut kept = 0;
+        progress.is_at_end = true;
+        while let Some((key, row @ (_, bytes))) = self.next().await? {
+            if progress.last.as_ref() == Some(&key) {
+                return Err(Error::data("two rows have the same `surrogate-key`; choose a unique column"));
+            } else if kept == self.limit || window.is_full() {
+                progress.is_at_end = false;
+            } else {
+                progress.last = Some(key.clone());
+                window.push(key, row, bytes);
+                kept += 1;
+            }
+        }
+        progress.rows += kept as u64;
+        self.limit = if window.is_full() { kept } else { self.max_rows.min(self.limit * 2) };
+        Ok(())
+    }
+
+    async fn start(&mut self, condition: &str) -> Result<()> {
+        self.wire.start_copy(&format!("COPY ({} AND {condition}) TO STDOUT", self.select), b'H').await
+    }
+
+    async fn next(&mut self) -> Result<Option<(RowKey, Row)>> {
+        let line = loop {
+            match self.wire.reader.next().await? {
+                (b'd', line) => break line,
+                (b'Z', _) => return Ok(None),
+                _ => {}
+            }
+        };
+        let mut cells = Vec::with_capacity(self.table.definition.columns.len());
+        let bytes = line.len() + cells.capacity() * size_of::<Cell>();
+        copy_row(line, &mut cells)?;
+        let key = row_key(&self.positions, &cells);
+        Ok(Some((key.ok_or_else(|| Error::data("the `surrogate-key` has nulls; choose another"))?, (cells, bytes))))
+    }
+}
+
+/// The key at these positions, unless a part of it is null or missing.
+pub(super) fn row_key(positions: &[usize], cells: &[Cell]) -> Option<RowKey> {
+    positions.iter().map(|index| Some(cells.get(*index)?.text()?.to_owned())).collect()
+}

@@ -1,0 +1,87 @@
+//! Which transactions a query sees.
+//!
+//! PostgreSQL streams a commit before queries see it. With synchronous replication, the gap can be long.
+
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+use tokio::time::Instant;
+
+use super::catalog::Catalog;
+
+/// The text for [`Visibility::parse`].
+pub(super) const CURRENT: &str = "pg_is_in_recovery() || ':' || pg_current_snapshot()";
+
+/// The transactions that may be committing. `state` is null without the right to see it.
+const COMMITTING: &str = "SELECT ARRAY(
+    SELECT backend_xid::text::oid FROM pg_stat_activity
+    WHERE backend_xid IS NOT NULL AND datname = current_database() AND coalesce(state NOT LIKE 'idle%', true)
+    UNION SELECT transaction::text::oid FROM pg_prepared_xacts WHERE database = current_database())";
+
+const MAX_STREAMED: usize = 1 << 16;
+/// Far less than the time in which transaction ids wrap around.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// An MVCC snapshot, with the 32-bit ids that the stream has.
+pub(super) struct Visibility {
+    is_standby: bool,
+    end: u32,
+    running: Vec<u32>,
+}
+
+impl Visibility {
+    pub(super) fn parse(text: &str) -> Result<Visibility> {
+        let ids = text.split_terminator([':', ',']).skip(1).map(|id| id.parse::<u64>().ok().map(|id| id as u32));
+        let ids: Vec<u32> = ids.collect::<Option<_>>().unwrap_or_default();
+        let [oldest, end, running @ ..] = &ids[..] else { return Err(Error::failed(format!("`{text}` is no snapshot"))) };
+        // A standby does not list the running transactions.
+        let is_standby = text.starts_with('t');
+        Ok(Visibility { is_standby, end: if is_standby { *oldest } else { *end }, running: running.to_vec() })
+    }
+
+    /// Whether the transaction had certainly ended.
+    pub(super) fn sees(&self, xid: u32) -> bool {
+        (xid.wrapping_sub(self.end) as i32) < 0 && !self.running.contains(&xid)
+    }
+}
+
+/// The transactions that may be streamed but not yet visible.
+pub(super) struct Streamed {
+    xids: Vec<u32>,
+    pruned: Instant,
+}
+
+impl Streamed {
+    /// Starts with those that an earlier task may have streamed.
+    pub(super) async fn new(catalog: &Catalog) -> Result<Streamed> {
+        Ok(Streamed { xids: catalog.value(COMMITTING).await?, pruned: Instant::now() })
+    }
+
+    pub(super) fn push(&mut self, xid: u32) {
+        self.xids.push(xid);
+    }
+
+    pub(super) fn needs_pruning(&self) -> bool {
+        self.xids.len() >= MAX_STREAMED || self.pruned.elapsed() >= PRUNE_INTERVAL
+    }
+
+    /// Forgets the visible ones, and returns one of the others. A standby streams only what it has applied.
+    pub(super) async fn prune(&mut self, catalog: &Catalog) -> Result<Option<u32>> {
+        let now = Visibility::parse(&catalog.value::<String>(&format!("SELECT {CURRENT}")).await?)?;
+        self.xids.retain(|xid| !now.is_standby && !now.sees(*xid));
+        self.pruned = Instant::now();
+        Ok(self.xids.first().copied())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transaction_ids_wrap_around() {
+        let seen = |text| [u32::MAX - 1, u32::MAX, 3, 4, 5].map(|xid| Visibility::parse(text).unwrap().sees(xid));
+        assert_eq!(seen("false:4294967295:4294967301:4294967295,4294967300"), [true, false, true, false, false]);
+        assert_eq!(seen("true:4294967295:4294967301:"), [true, false, false, false, false]);
+    }
+}

@@ -1,0 +1,106 @@
+//! `vltava connect snapshot`.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+use super::rest::{Endpoint, Rest};
+use super::show::cell;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Read tables again while their changes continue to stream.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect snapshot shop public.orders --wait
+  vltava connect snapshot shop public.orders --filter 'id > 1000'
+  vltava connect snapshot shop --stop")]
+pub(super) struct Snapshot {
+    /// The connector.
+    name: String,
+    /// The tables with their schemas, or regular expressions for them.
+    #[arg(value_name = "TABLE", required_unless_present = "control")]
+    tables: Vec<String>,
+    /// Read only the rows that meet this SQL condition. The connector needs a signal table for it.
+    #[arg(long, value_name = "SQL", conflicts_with = "control")]
+    filter: Option<String>,
+    /// The unique column by which to read a table that has no key.
+    #[arg(long, value_name = "COLUMN", conflicts_with = "control")]
+    surrogate_key: Option<String>,
+    /// Show the progress until all rows are in Kafka.
+    #[arg(long, conflicts_with = "control")]
+    wait: bool,
+    /// Stop the snapshots of these tables, or of all.
+    #[arg(long, group = "control")]
+    stop: bool,
+    /// Pause the snapshots.
+    #[arg(long, group = "control", conflicts_with = "tables")]
+    pause: bool,
+    /// Resume the snapshots.
+    #[arg(long, group = "control", conflicts_with = "tables")]
+    resume: bool,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Snapshot {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        let controls = [(self.stop, "stop"), (self.pause, "pause"), (self.resume, "resume")];
+        let action = controls.into_iter().find(|(is_set, _)| *is_set).map_or("execute", |(_, action)| action);
+        let mut data = json!({"type": "incremental", "data-collections": self.tables});
+        if let Some(filter) = &self.filter {
+            data["additional-conditions"] = json!([{"data-collection": ".*", "filter": filter}]);
+        }
+        if let Some(column) = &self.surrogate_key {
+            data["surrogate-key"] = json!(column);
+        }
+        let (name, signal) = (self.name.as_str(), json!({"type": format!("{action}-snapshot"), "data": data}));
+        self.endpoint.run(async |rest, report| {
+            let sent = rest.call(Method::POST, &["connectors", name, "signals"], "", Some(&signal)).await?;
+            report.set("connector", name);
+            report.set("signal", sent["id"].clone());
+            if self.wait {
+                let rows = wait(rest, name, &sent["id"]).await?;
+                report.line(format_args!("The snapshot is complete. Rows read: {rows}."));
+                report.set("rows_read", rows);
+            } else {
+                report.line(format_args!("Sent {action}-snapshot. `vltava connect status {name}` shows the progress."));
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Returns the number of rows. It follows the stored offset, because the status is ahead of what Kafka has.
+async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<Value, Failure> {
+    let mut shown = String::new();
+    loop {
+        let offsets = rest.get(&["connectors", name, "offsets"], "").await?;
+        let mut offsets = offsets["offsets"].as_array().into_iter().flatten();
+        let outcome = offsets.find_map(|entry| connectors::snapshot_outcome(entry["offset"].as_object()?, signal.as_str()?));
+        if let Some(outcome) = outcome {
+            return outcome.map(Value::from).map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")));
+        }
+        let status = rest.get(&["connectors", name, "status"], "").await?;
+        let task = status["tasks"].get(0).unwrap_or(&status["connector"]);
+        if task["state"] == "FAILED" && task["next_restart_ms"].is_null() {
+            return Err(Failure::new(format!("the snapshot cannot continue: {}", cell(&task["trace"]))));
+        }
+        let progress = &task["details"]["incremental_snapshot"];
+        let [table, state, rows] = ["table", "state", "table_rows_read"].map(|field| cell(&progress[field]));
+        let line = match progress["table_rows_estimated"].as_i64().filter(|_| task["state"] == "RUNNING") {
+            None => format!("waiting for the task, which is {}", cell(&task["state"])),
+            Some(0) => format!("{table}: {state}, {rows} rows"),
+            Some(estimate) => format!("{table}: {state}, {rows} of about {estimate} rows"),
+        };
+        if line != shown {
+            terminal::note(&line);
+            shown = line;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
