@@ -69,6 +69,7 @@
 mod config;
 mod connector;
 mod date_pattern;
+mod names;
 mod pattern;
 mod record;
 mod sink;
@@ -86,6 +87,7 @@ pub use data::{
     java_float, json,
 };
 pub use date_pattern::DatePattern;
+pub use names::avro_name;
 pub use pattern::Pattern;
 pub use record::{Data, Header, Record};
 pub use sink::{SinkOffsets, SinkRecord, SinkTask};

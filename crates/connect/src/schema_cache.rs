@@ -10,6 +10,8 @@ use foldhash::HashMap;
 pub(crate) const DEFAULT_CAPACITY: usize = 1000;
 /// The most bytes of schema text that a [`ParsedSchemas`] keeps, unless one schema is larger.
 const MAX_TEXT_BYTES: usize = 4 << 20;
+/// The most schemas in an [`Interned`], which searches them one by one.
+const MAX_INTERNED: usize = 128;
 
 /// Values by the identity of a schema, as in [`Schema::is`]. A full cache is emptied.
 pub(crate) struct SchemaCache<T> {
@@ -39,6 +41,19 @@ impl<T> SchemaCache<T> {
             Entry::Occupied(entry) => &entry.into_mut().1,
             Entry::Vacant(entry) => &entry.insert((schema.clone(), derive(schema)?)).1,
         })
+    }
+}
+
+/// The recently used ones of the schemas that a stage builds for each record, so that later stages can cache by identity.
+#[derive(Default)]
+pub(crate) struct Interned(Vec<Schema>);
+
+impl Interned {
+    pub(crate) fn get(&mut self, schema: Schema) -> Schema {
+        let schema = self.0.iter().position(|known| *known == schema).map_or(schema, |index| self.0.remove(index));
+        self.0.insert(0, schema.clone());
+        self.0.truncate(MAX_INTERNED);
+        schema
     }
 }
 

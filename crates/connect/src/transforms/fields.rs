@@ -62,6 +62,11 @@ pub(super) fn edit(data: &mut Data, change: impl FnOnce(Fields<'_>) -> Result<()
     }
 }
 
+/// Whether it is the schema of one of Debezium's change events.
+pub(super) fn is_envelope(schema: &Schema) -> bool {
+    schema.name.as_ref().is_some_and(|name| name.ends_with(".Envelope"))
+}
+
 pub(super) fn no_fields(value: &Value) -> Error {
     Error::data(format!(
         "the transform needs a struct or a map without a schema, but got {}; check the converter, or wrap the value \

@@ -3,14 +3,19 @@
 //! To add a transform, write a file with `keys` and `new`, and add a row to [`TRANSFORMS`].
 
 mod cast;
+mod confluent;
+mod expand_json;
 mod extract_field;
 mod fields;
 mod flatten;
 mod headers;
 mod hoist_field;
 mod insert_field;
+mod json_path;
+mod logical_router;
 mod mask_field;
 mod new_record_state;
+mod outbox;
 mod predicates;
 mod replace_field;
 mod routers;
@@ -57,6 +62,13 @@ const TRANSFORMS: &[(&str, Keys, Constructor)] = &[
     ("TimestampRouter", routers::timestamp_keys, Record(routers::new_timestamp)),
     ("ValueToKey", value_to_key::keys, Record(value_to_key::new)),
     ("io.debezium.transforms.ExtractNewRecordState", new_record_state::keys, Record(new_record_state::new)),
+    ("io.debezium.transforms.ByLogicalTableRouter", || logical_router::keys("__dbz__physicalTableIdentifier"), Record(logical_router::new)),
+    ("io.debezium.transforms.ToLogicalTopicRouter", || logical_router::keys("__dbz__sourceIdentifier"), Record(logical_router::new)),
+    ("io.debezium.transforms.outbox.EventRouter", outbox::keys, Record(outbox::new)),
+    ("io.confluent.connect.transforms.ExtractTopic", confluent::topic_keys, KeyOrValue(|config, side| confluent::new_topic(config, Some(side)))),
+    ("io.confluent.connect.transforms.ExtractTopic$Header", confluent::topic_keys, Record(|config| confluent::new_topic(config, None))),
+    ("io.confluent.connect.transforms.Filter", confluent::filter_keys, KeyOrValue(confluent::new_filter)),
+    ("io.confluent.connect.transforms.TombstoneHandler", confluent::tombstone_keys, Record(confluent::new_tombstone)),
 ];
 
 /// Adds the built-in transforms and predicates.

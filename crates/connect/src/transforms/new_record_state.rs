@@ -168,7 +168,7 @@ struct NewRecordState {
 fn is_event(value: &Value) -> bool {
     let has = |name| value.get(name).is_some();
     match value {
-        Value::Struct(row) => row.schema.name.as_ref().is_some_and(|it| it.ends_with(".Envelope")) && has("after"),
+        Value::Struct(row) => fields::is_envelope(&row.schema) && has("after"),
         _ => has("op") && has("source") && (has("after") || has("before")),
     }
 }

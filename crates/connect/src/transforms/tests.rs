@@ -1,5 +1,7 @@
 //! Tests of the transforms and predicates. Data is written as JSON, and schemas in a short form.
 
+mod routing;
+
 use connect_api::json::{self, Options};
 use connect_api::{Data, Field, Logical, Record, Result, Schema, Type, Value, Verdict};
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
+use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value, avro_name};
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
@@ -302,11 +302,4 @@ impl Conversion {
             has_warned: AtomicBool::new(false),
         })
     }
-}
-
-/// Replaces all but letters, digits and `allowed` by underscores, and puts one before a leading digit.
-fn avro_name(name: &str, allowed: &str) -> String {
-    let lead = name.starts_with(|letter: char| letter.is_ascii_digit()).then_some('_');
-    let valid = |letter: char| if letter.is_ascii_alphanumeric() || allowed.contains(letter) { letter } else { '_' };
-    lead.into_iter().chain(name.chars().map(valid)).collect()
 }

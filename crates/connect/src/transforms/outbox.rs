@@ -1,0 +1,218 @@
+//! Debezium's outbox `EventRouter`: turns each row that is inserted into an outbox table into an event.
+
+use connect_api::{
+    Config, ConfigError, Data, Error, Field, Header, Key, KeyType, Pattern, Record, Result, Schema, Struct, Text,
+    Transform, Value, Verdict,
+};
+
+use super::expand_json::{self, Expander};
+use super::fields;
+use super::routers::TopicCache;
+use crate::plugins::Built;
+use crate::schema_cache::Interned;
+
+const ID: &str = "table.field.event.id";
+const KEY: &str = "table.field.event.key";
+const PAYLOAD: &str = "table.field.event.payload";
+const TIMESTAMP: &str = "table.field.event.timestamp";
+const VERSION: &str = "table.field.event.schema.version";
+const ADDITIONAL: &str = "table.fields.additional.placement";
+const ON_UPDATE: &str = "table.op.invalid.behavior";
+const ROUTE: &str = "route.by.field";
+
+pub(super) fn keys() -> Vec<Key> {
+    let key = |name, doc| Key::new(name, KeyType::String, doc);
+    let flag = |name, doc| Key::new(name, KeyType::Boolean, doc);
+    let own = [
+        key(ID, "The column for the header `id`.").default("id"),
+        key(KEY, "The column for the key.").default("aggregateid"),
+        key(PAYLOAD, "The column for the value.").default("payload"),
+        key(TIMESTAMP, "The column for the timestamp. The default is the time of the capture."),
+        key(VERSION, "The column for the version of the envelope's schema."),
+        key("table.field.event.type", "Not used.").default("type").ignored("Debezium does not use it either"),
+        Key::new(ADDITIONAL, KeyType::List, "More columns, each as `COLUMN:header|envelope|partition[:ALIAS]`."),
+        key("table.field.additional.missing", "Whether a row must have them.").one_of(&["error", "ignore"]).default("error"),
+        flag("table.fields.additional.error.on.missing", "The older key for the same.").default("true"),
+        key(ON_UPDATE, "With `fatal`, an update is an error. Otherwise it is dropped with a warning.")
+            .alias("debezium.op.invalid.behavior")
+            .one_of(&["warn", "error", "fatal"])
+            .default("warn"),
+        key(ROUTE, "The column that selects the topic.").default("aggregatetype"),
+        key("route.topic.regex", "A regular expression for that column's value.").default("(?<routedByValue>.*)"),
+        key("route.topic.replacement", "The topic, if the value matches.").default("outbox.event.${routedByValue}"),
+        flag("route.tombstone.on.empty.payload", "Whether a null or blank payload is a tombstone.").default("false"),
+    ];
+    let tracing = ["tracing.span.context.field", "tracing.operation.name", "tracing.with.context.field.only"];
+    let tracing = tracing.map(|name| key(name, "Not supported.").ignored("the worker creates no tracing spans"));
+    own.into_iter().chain(expand_json::keys()).chain(tracing).collect()
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Placement {
+    Header,
+    Envelope,
+    Partition,
+}
+
+struct Additional {
+    column: String,
+    placement: Placement,
+    alias: Text,
+}
+
+impl Additional {
+    fn parse(item: &str) -> Option<Additional> {
+        let mut parts = item.split(':').map(str::trim);
+        let column = parts.next()?;
+        let placement = match &*parts.next()?.to_lowercase() {
+            "header" => Placement::Header,
+            "envelope" => Placement::Envelope,
+            "partition" => Placement::Partition,
+            _ => return None,
+        };
+        let alias = parts.next().filter(|alias| !alias.is_empty()).unwrap_or(column).into();
+        parts.next().is_none().then(|| Additional { column: column.to_owned(), placement, alias })
+    }
+}
+
+pub(super) fn new(config: &Config) -> Built<dyn Transform> {
+    let additional: Option<Vec<Additional>> = config.list(ADDITIONAL).into_iter().map(Additional::parse).collect();
+    let malformed = || ConfigError::new(ADDITIONAL, "write each item as COLUMN:header|envelope|partition[:ALIAS]");
+    let regex = "route.topic.regex";
+    Ok(Box::new(EventRouter {
+        additional: additional.ok_or_else(malformed)?,
+        ignores_missing: config.text("table.field.additional.missing") == "ignore"
+            || !config.flag("table.fields.additional.error.on.missing"),
+        pattern: Pattern::new(config.text(regex)).map_err(|why| ConfigError::new(regex, why))?,
+        expander: Expander::new(config),
+        topics: TopicCache::default(),
+        envelopes: Interned::default(),
+        config: config.clone(),
+    }))
+}
+
+struct EventRouter {
+    config: Config,
+    additional: Vec<Additional>,
+    ignores_missing: bool,
+    pattern: Pattern,
+    expander: Option<Expander>,
+    topics: TopicCache<Text>,
+    envelopes: Interned,
+}
+
+/// The column `name`, which the configuration's `key` requests.
+fn column(row: &Struct, key: &str, name: &str) -> Result<(Schema, Value)> {
+    let found = row.schema.fields().iter().zip(&row.values).find(|(field, _)| *field.name == *name);
+    let (field, value) = found.ok_or_else(|| {
+        Error::data(format!("`{key}`: the row has no column `{name}`; correct it, or exclude other tables with a predicate"))
+    })?;
+    Ok((field.schema.clone(), value.clone()))
+}
+
+fn int32(key: &str, value: &Value) -> Result<Option<i32>> {
+    match value.as_i64().and_then(|number| number.try_into().ok()) {
+        None if !value.is_null() => Err(Error::data(format!("`{key}`: the column must have a 32-bit integer"))),
+        number => Ok(number),
+    }
+}
+
+impl EventRouter {
+    fn column(&self, row: &Struct, key: &str) -> Result<(Schema, Value)> {
+        column(row, key, self.config.text(key))
+    }
+
+    fn timestamp_ms(&self, row: &Struct) -> Result<Option<i64>> {
+        let Some(name) = self.config.get(TIMESTAMP) else { return Ok(None) };
+        let (schema, value) = column(row, TIMESTAMP, name)?;
+        let ms = match (value, schema.name.as_deref().and_then(|name| name.strip_prefix("io.debezium.time."))) {
+            (Value::Null, _) => return Ok(None),
+            (Value::Timestamp(ms), _) | (Value::Int64(ms), Some("Timestamp")) => Some(ms),
+            (Value::Int64(micros), Some("MicroTimestamp")) => Some(micros / 1000),
+            (Value::Int64(nanos), Some("NanoTimestamp")) => Some(nanos / 1_000_000),
+            (Value::String(text), Some(_)) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
+            _ => None,
+        };
+        let invalid = || Error::data(format!("`{TIMESTAMP}`: the column `{name}` must have a timestamp after 1970"));
+        ms.filter(|ms| *ms >= 0).map(Some).ok_or_else(invalid)
+    }
+
+    /// Sets all parts of the record but its timestamp.
+    fn route(&mut self, row: &Struct, record: &mut Record) -> Result<()> {
+        let data = |(schema, value): (Schema, Value)| Data::new(schema, value);
+        let (_, Value::String(route)) = self.column(row, ROUTE)? else {
+            return Err(Error::data(format!("`{ROUTE}`: the column must have a string that is not null")));
+        };
+        record.topic = self.topics.get(&route, || {
+            let topic = self.pattern.replace(&route, self.config.text("route.topic.replacement"))?;
+            Ok(topic.unwrap_or_else(|| route.to_string()).into())
+        })?;
+        (record.key, record.partition) = (data(self.column(row, KEY)?), None);
+        record.headers.push(Header { key: Text::from_static("id"), data: data(self.column(row, ID)?) });
+        let payload = self.column(row, PAYLOAD)?;
+        let is_empty = payload.1.is_null() || payload.1.as_str().is_some_and(|text| text.trim().is_empty());
+        let expander = self.expander.as_mut().filter(|_| !is_empty);
+        let payload = expander.and_then(|it| it.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
+        let mut envelope = Vec::new();
+        for it in self.additional.iter().filter(|it| !self.ignores_missing || row.get(&it.column).is_some()) {
+            let (schema, value) = column(row, ADDITIONAL, &it.column)?;
+            match it.placement {
+                Placement::Header => record.headers.push(Header { key: it.alias.clone(), data: data((schema, value)) }),
+                Placement::Envelope => envelope.push((Field::new(it.alias.clone(), schema), value)),
+                Placement::Partition => record.partition = int32(ADDITIONAL, &value)?,
+            }
+        }
+        record.value = if is_empty && self.config.flag("route.tombstone.on.empty.payload") {
+            Data::NULL
+        } else if self.additional.iter().any(|it| it.placement == Placement::Envelope) {
+            envelope.insert(0, (Field::new("payload", payload.0), payload.1));
+            self.envelope(row, &route, envelope)?
+        } else {
+            data(payload)
+        };
+        Ok(())
+    }
+
+    fn envelope(&mut self, row: &Struct, route: &str, parts: Vec<(Field, Value)>) -> Result<Data> {
+        let mut name: Vec<&str> = row.schema.name.iter().flat_map(|name| name.split('.')).collect();
+        name.insert(name.len().saturating_sub(1), route);
+        let version = match self.config.get(VERSION) {
+            Some(_) => int32(VERSION, &self.column(row, VERSION)?.1)?,
+            None => None,
+        };
+        let (members, values) = parts.into_iter().unzip();
+        let empty = Schema::structure([]).named(name.join(".")).with(|parts| parts.version = version);
+        let schema = self.envelopes.get(fields::with_fields(&empty, members)?);
+        Ok(Data::new(schema.clone(), Struct::new(schema, values)))
+    }
+}
+
+impl Transform for EventRouter {
+    fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        match &record.value.value {
+            Value::Null => return Ok(Verdict::Drop),
+            Value::Struct(event) if fields::is_envelope(&event.schema) => {}
+            Value::Struct(_) => return Ok(Verdict::Keep),
+            _ => {
+                self.config.warnings().warn("type", "a record was not routed, because it is no struct with a schema");
+                return Ok(Verdict::Keep);
+            }
+        }
+        let event = std::mem::take(&mut record.value).value;
+        match (event.get("op").and_then(Value::as_str), event.get("after")) {
+            (Some("u"), _) if self.config.text(ON_UPDATE) == "fatal" => {
+                Err(Error::data(format!("a row of the outbox was updated, and `{ON_UPDATE}` is `fatal`")))
+            }
+            (Some("u"), _) => {
+                self.config.warnings().warn(ON_UPDATE, "an update of the outbox was dropped; only inserts are events");
+                Ok(Verdict::Drop)
+            }
+            (Some("d" | "t"), _) => Ok(Verdict::Drop),
+            (_, Some(Value::Struct(row))) => {
+                record.timestamp_ms = self.timestamp_ms(row)?.or_else(|| event.get("ts_ms")?.as_i64());
+                self.route(row, record).map(|()| Verdict::Keep)
+            }
+            _ => Err(Error::data("the change event has no row in `after`")),
+        }
+    }
+}
