@@ -12,6 +12,7 @@ mod net;
 mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
+mod search;
 mod sql;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub fn all() -> Vec<Arc<dyn Connector>> {
         Arc::new(postgres::PostgresConnector),
         #[cfg(feature = "s3")]
         Arc::new(s3::S3Sink),
+        Arc::new(search::SearchSink),
         Arc::new(sql::SqlSink),
         Arc::new(sql::SqlSource),
     ]

@@ -1,0 +1,137 @@
+//! Sends operations in bulk requests, and handles the result of each item. The last record of a key always wins.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+
+use connect_api::{CommittedOffset, Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
+use reqwest::Method;
+use serde_json::Value;
+
+use super::document::{Operation, Version};
+use super::server::{Response, Server};
+
+/// The errors that concern one document. Tolerating others would empty the topic into the dead letter queue.
+const MALFORMED: [&str; 7] = [
+    "mapper_parsing_exception",
+    "document_parsing_exception",
+    "strict_dynamic_mapping_exception",
+    "illegal_argument_exception",
+    "action_request_validation_exception",
+    "x_content_parse_exception",
+    "mapper_exception",
+];
+
+pub(super) struct Writer {
+    pub server: Server,
+    pub config: Config,
+    pub host: Arc<dyn TaskHost>,
+}
+
+fn is_malformed(response: &Response) -> bool {
+    let is_about_target = || ["no write index", "op_type of create"].iter().any(|it| response.describe().contains(it));
+    response.status == 413 || (MALFORMED.contains(&response.error_type()) && !is_about_target())
+}
+
+impl Writer {
+    /// A record that the sink's own keys tolerate also goes to the dead letter queue, if the worker tolerates it.
+    pub(super) async fn reject(&self, record: &SinkRecord, error: Error, is_tolerated: bool) -> Result<()> {
+        if !is_tolerated || self.config.text("errors.tolerance").trim().eq_ignore_ascii_case("all") {
+            return self.host.reject(record, error).await;
+        }
+        self.host.skip(record, &error.message);
+        Ok(())
+    }
+
+    /// Sends a lane's operations in order. `batch` has the records of all lanes.
+    pub(super) async fn send(&self, mut lane: VecDeque<Operation<'_>>, batch: &[SinkRecord]) -> Result<()> {
+        let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
+        let (mut limit, mut retries) = (self.config.count("batch.size"), 0);
+        while !lane.is_empty() {
+            let (mut body, mut count) = (Vec::new(), 0);
+            while count < limit.min(lane.len()) && body.len() < max_bytes {
+                lane[count].write(&mut body);
+                count += 1;
+            }
+            let response = self.server.call(Method::POST, &["_bulk"], body).await?;
+            let items = match is_malformed(&response) {
+                // The server has rejected the whole request, and does not say for which document.
+                true if count > 1 => {
+                    limit = count / 2;
+                    continue;
+                }
+                true => vec![response],
+                false => items(response.into_success()?, count)?,
+            };
+            limit = (limit * 2).min(self.config.count("batch.size"));
+            let sent = lane.drain(..count).zip(items).collect();
+            let (again, cause) = self.settle(sent, batch).await?;
+            if again.len() < count {
+                retries = 0;
+            }
+            again.into_iter().rev().for_each(|operation| lane.push_front(operation));
+            if let Some(cause) = cause {
+                self.server.back_off(&mut retries, cause).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the operations to repeat, and the cause if they must wait. After an operation, it repeats all later ones
+    /// on the same document.
+    async fn settle<'a>(
+        &self,
+        sent: Vec<(Operation<'a>, Response)>,
+        batch: &[SinkRecord],
+    ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
+        let (mut again, mut repeated, mut cause, mut overwrites) = (Vec::new(), HashSet::new(), None, false);
+        for (mut operation, item) in sent {
+            let is_ordered_by_server = operation.action == "create" || matches!(operation.version, Version::Header(_));
+            let is_absent = operation.action == "delete" && item.status == 404;
+            if item.is_success() || is_absent {
+                if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated.contains(id)) {
+                    continue;
+                }
+            } else if is_malformed(&item) {
+                let is_tolerated = self.config.text("behavior.on.malformed.documents") != "fail";
+                self.reject(operation.record, Error::data(item.describe()), is_tolerated).await?;
+                continue;
+            } else if item.status == 409 && is_ordered_by_server {
+                self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
+                continue;
+            } else if item.status == 409 && operation.version == Version::Offset {
+                // In a replay, the later records follow. After a topic was recreated or gained partitions, this record
+                // is the newer one despite its offset.
+                (operation.version, overwrites) = (Version::None, true);
+            } else if item.status == 409 || item.is_retriable() {
+                cause = Some(item.describe());
+            } else {
+                return Err(Error::failed(item.describe()).context(format!("cannot write to {}", operation.index)));
+            }
+            repeated.extend(operation.id.clone());
+            again.push(operation);
+        }
+        if overwrites {
+            // This fails if another task has taken the partitions and written those documents.
+            self.host.commit(first_offsets(batch)).await?;
+        }
+        Ok((again, cause))
+    }
+}
+
+fn first_offsets(batch: &[SinkRecord]) -> SinkOffsets {
+    let mut offsets = SinkOffsets::new();
+    for SinkRecord { origin, .. } in batch {
+        offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+    }
+    offsets
+}
+
+fn items(mut body: Value, count: usize) -> Result<Vec<Response>> {
+    let parse = |item: &mut Value| {
+        let body = item.as_object_mut()?.values_mut().next()?.take();
+        Some(Response { status: body["status"].as_u64()?, body })
+    };
+    let items = body.get_mut("items").and_then(Value::as_array_mut).filter(|items| items.len() == count);
+    let items = items.and_then(|items| items.iter_mut().map(parse).collect());
+    items.ok_or_else(|| Error::failed("the bulk response lacks the results of its items; check `connection.url`"))
+}

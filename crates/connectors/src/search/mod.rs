@@ -1,0 +1,92 @@
+//! The Elasticsearch and OpenSearch sink, with the keys of Confluent's connector.
+//!
+//! ```text
+//! record ─► indices (name, mapping) ─► document (id, version, JSON) ─► bulk (retries, order) ─► server
+//! ```
+//!
+//! `put` returns when the server has acknowledged every record, so the task buffers nothing.
+
+mod bulk;
+mod document;
+mod indices;
+mod keys;
+mod server;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkRecord,
+    SinkTask, Task, TaskContext, async_trait,
+};
+use futures_util::future::join_all;
+
+use bulk::Writer;
+use document::{Encoder, Operation};
+use indices::Indices;
+use server::Server;
+
+pub(crate) struct SearchSink;
+
+#[async_trait]
+impl Connector for SearchSink {
+    fn description(&self) -> Description {
+        let class = "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector";
+        Description::new(class, &["elasticsearch-sink", "opensearch-sink"], keys::keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Sink
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let mut errors = keys::check(&context.config);
+        errors.extend(Server::new(context).await.err());
+        errors
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::ineffective(config)
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let config = &context.connector.config;
+        // A configuration that another worker has stored was not validated here.
+        keys::check(config).pop().map_or(Ok(()), Err)?;
+        let writer = Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
+        Ok(Task::Sink(Box::new(SearchTask { indices: Indices::new(config), encoder: Encoder::new(config), writer })))
+    }
+}
+
+struct SearchTask {
+    indices: Indices,
+    encoder: Encoder,
+    writer: Writer,
+}
+
+#[async_trait]
+impl SinkTask for SearchTask {
+    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        let Writer { server, config, host } = &self.writer;
+        let count = config.count("max.in.flight.requests");
+        let mut lanes: Vec<Vec<Operation<'_>>> = std::iter::repeat_with(Vec::new).take(count).collect();
+        for record in records {
+            if let Some(reason) = self.encoder.skips(&record.record) {
+                host.skip(record, reason);
+                continue;
+            }
+            let index = self.indices.prepare(server, &record.record).await;
+            match index.and_then(|index| self.encoder.encode(index, record)) {
+                Ok(operation) => {
+                    // The operations on one document share a lane, which has one request in flight.
+                    let mut hasher = DefaultHasher::new();
+                    operation.id.as_ref().ok_or(record.origin.offset).hash(&mut hasher);
+                    lanes[hasher.finish() as usize % count].push(operation);
+                }
+                Err(error) if error.kind != ErrorKind::Data => return Err(error),
+                Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
+            }
+        }
+        let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), records)).collect();
+        join_all(sending).await.into_iter().collect()
+    }
+}

@@ -1,0 +1,151 @@
+//! Requests to the cluster's nodes in turn, with credentials and retries.
+
+use std::io::Write;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Result};
+use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use reqwest::{Client, Method, Proxy, Url};
+use serde_json::Value;
+
+use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
+
+const URL: &str = "connection.url";
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+pub(super) struct Server {
+    config: Config,
+    client: Client,
+    urls: Vec<Url>,
+    next_url: AtomicUsize,
+}
+
+/// A response, or an item of a bulk response.
+pub(super) struct Response {
+    pub status: u64,
+    pub body: Value,
+}
+
+impl Response {
+    pub(super) fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    pub(super) fn is_retriable(&self) -> bool {
+        matches!(self.status, 408 | 429 | 500..)
+    }
+
+    pub(super) fn error_type(&self) -> &str {
+        self.body["error"]["type"].as_str().unwrap_or_default()
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let reason = self.body["error"]["reason"].as_str().or(self.body["error"].as_str()).unwrap_or_default();
+        let remedy = if matches!(self.status, 401 | 403) { "; check `connection.username` and its privileges" } else { "" };
+        format!("the server responds with {} {}: {reason:.300}{remedy}", self.status, self.error_type())
+    }
+
+    pub(super) fn into_success(self) -> Result<Value> {
+        if self.is_success() { Ok(self.body) } else { Err(Error::failed(self.describe())) }
+    }
+}
+
+/// The default scheme is http.
+fn parse_url(key: &str, text: &str) -> Result<Url, ConfigError> {
+    let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") }).ok();
+    let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
+    url.ok_or_else(|| ConfigError::new(key, "use a URL such as `https://example.com:9200`"))
+}
+
+fn proxy(config: &Config) -> Result<Option<Proxy>, ConfigError> {
+    let Some(host) = config.get("proxy.host") else { return Ok(None) };
+    let url = parse_url("proxy.host", &format!("{host}:{}", config.text("proxy.port")))?;
+    let proxy = Proxy::all(url).map_err(|error| ConfigError::new("proxy.host", error))?;
+    Ok(Some(match config.get("proxy.username") {
+        Some(user) => proxy.basic_auth(user, config.text("proxy.password")),
+        None => proxy,
+    }))
+}
+
+impl Server {
+    pub(super) async fn new(context: &ConnectorContext) -> Result<Server, ConfigError> {
+        let config = &context.config;
+        let urls: Vec<Url> = config.list(URL).into_iter().map(|text| parse_url(URL, text)).collect::<Result<_, _>>()?;
+        let is_https = |url: &Url| url.scheme() == "https";
+        let uses_tls = urls.iter().any(is_https) || config.text("elastic.security.protocol") == "SSL";
+        if urls.is_empty() || (uses_tls && !urls.iter().all(is_https)) {
+            return Err(ConfigError::new(URL, "list at least one URL; with TLS, each must start with https://"));
+        }
+        let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
+        let files = TlsFiles {
+            roots: file("elastic.https.ssl.truststore.location"),
+            roots_password: config.get("elastic.https.ssl.truststore.password"),
+            certificate: None,
+            private_key: file("elastic.https.ssl.keystore.location"),
+            key_password: config.get("elastic.https.ssl.keystore.password"),
+        };
+        let verify = config.get("elastic.https.ssl.endpoint.identification.algorithm").map_or(Verify::Ca, |_| Verify::Full);
+        let tls = if uses_tls { Some(net::client_config(URL, verify, files, &*context.files).await?) } else { None };
+        let timeout = |key| if config.millis(key).is_zero() { MAX_TIMEOUT } else { config.millis(key) };
+        let [connect, read] = ["connection.timeout.ms", "read.timeout.ms"].map(timeout);
+        let builder = http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
+        let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
+        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0) })
+    }
+
+    /// Returns the first response that a retry would not change.
+    pub(super) async fn call(&self, method: Method, path: &[&str], mut body: Vec<u8>) -> Result<Response> {
+        let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
+        if is_compressed {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            body = encoder.write_all(&body).and_then(|()| encoder.finish()).map_err(Error::failed)?;
+        }
+        let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
+        loop {
+            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path));
+            if let Some(user) = self.config.get("connection.username") {
+                request = request.basic_auth(user, self.config.get("connection.password"));
+            }
+            if is_compressed {
+                request = request.header(CONTENT_ENCODING, "gzip");
+            }
+            let cause = match send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await {
+                Ok(response) if response.is_retriable() => response.describe(),
+                Ok(response) => return Ok(response),
+                Err(error) => format!("the request has failed: {error}; check `{URL}` and `read.timeout.ms`"),
+            };
+            self.back_off(&mut retries, cause).await?;
+        }
+    }
+
+    fn url(&self, turn: usize, path: &[&str]) -> Url {
+        let mut url = self.urls[turn % self.urls.len()].clone();
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().extend(path);
+        }
+        if path == ["_bulk"] {
+            url.query_pairs_mut().append_pair("filter_path", "error,items.*.status,items.*.error");
+        }
+        url
+    }
+
+    /// Waits before a retry, or fails with `cause` after the last one.
+    pub(super) async fn back_off(&self, retries: &mut usize, cause: String) -> Result<()> {
+        if *retries >= self.config.count("max.retries") {
+            return Err(Error::failed(cause));
+        }
+        let first = self.config.millis("retry.backoff.ms");
+        tokio::time::sleep((first * (1 << (*retries).min(16))).min(MAX_BACKOFF.max(first))).await;
+        *retries += 1;
+        Ok(())
+    }
+}
+
+async fn send(request: reqwest::RequestBuilder) -> Result<Response, http_client::Error> {
+    let mut response = request.send().await?;
+    let body = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await?;
+    Ok(Response { status: response.status().as_u16().into(), body: serde_json::from_slice(&body).unwrap_or_default() })
+}
