@@ -97,6 +97,11 @@ impl GroupCoordinator {
         self.offsets.get(group_id, topic, partition)
     }
 
+    /// All committed offsets, as the records that set them.
+    pub fn offset_records(&self) -> Vec<GroupRecord> {
+        self.offsets.iter().map(|(group, topic, number, it)| GroupRecord::offset(group, topic, number, it)).collect()
+    }
+
     /// Is there an offset of this partition whose transaction is still open?
     pub fn is_unstable(&self, group_id: &str, topic: &str, partition: i32) -> bool {
         self.pending.is_open(group_id, topic, partition)

@@ -1,5 +1,6 @@
 //! The leader's state of a partition: the progress of each follower, and the high watermark.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
@@ -93,11 +94,17 @@ impl Follower {
 impl Leader {
     /// Starts a leader epoch with a log that ends at `log_end`.
     pub fn new(view: LeaderView, log_end: Offset, high_watermark: Offset, min_in_sync: usize, now: Duration) -> Leader {
+        Leader::withholding(view, log_end..log_end, high_watermark, min_in_sync, now)
+    }
+
+    /// Starts a leader epoch with a log that ends with the offsets `withheld`. Until [`Leader::local_end`] passes them,
+    /// they are not committed, and a follower that lacks them does not lag.
+    pub fn withholding(view: LeaderView, withheld: Range<Offset>, high_watermark: Offset, min_in_sync: usize, now: Duration) -> Leader {
         let others = view.replicas.iter().filter(|&&node| node != view.node);
         let mut leader = Leader {
-            start: log_end,
-            local_end: log_end,
-            high_watermark: high_watermark.min(log_end),
+            start: withheld.end,
+            local_end: withheld.start,
+            high_watermark: high_watermark.min(withheld.end),
             min_in_sync,
             followers: others.map(|&node| Follower::new(node, now)).collect(),
             pending: None,

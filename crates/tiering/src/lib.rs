@@ -16,6 +16,8 @@ mod owner;
 mod segment;
 #[cfg(test)]
 mod tests;
+pub mod rebuild;
+pub mod wal;
 
 pub use catalog::{Catalog, PartitionCatalog, State};
 pub use chain::{Chain, Piece, history_of};

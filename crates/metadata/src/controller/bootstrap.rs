@@ -28,7 +28,7 @@ pub struct Bootstrap {
     pub metadata_version: MetadataVersion,
     /// Levels of other features; `kraft.version` is not among them, the quorum keeps it. Level 0 is not written.
     pub features: Vec<(Str, i16)>,
-    /// Whatever else formatting was told to prepare: SCRAM credentials.
+    /// Whatever else formatting was told to prepare: SCRAM credentials, or restored metadata.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -77,7 +77,8 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
     for record in bootstrap.records {
         draft.push(record);
     }
-    if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 {
+    let is_restored = draft.image().config(&ConfigResource::cluster(), MIN_IN_SYNC_REPLICAS).is_some();
+    if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 && !is_restored {
         let value = Str::from(draft.options().min_in_sync_replicas.to_string());
         draft.push_config(&ConfigResource::cluster(), &Str::from_static(MIN_IN_SYNC_REPLICAS), Some(value));
     }

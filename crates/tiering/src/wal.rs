@@ -1,0 +1,326 @@
+//! The formats of diskless topics: WAL objects, references to their sections, and the marks that end their use.
+//!
+//! ```text
+//!  WAL object   sections of unchanged batches | metadata offset 8, one entry for each section | trailer
+//!  marks        one entry for each partition | trailer
+//!  trailer      length of the entries 4 | their CRC-32C 4 | version 2 | magic 4
+//! ```
+//!
+//! Numbers are big-endian. A section has its own CRC, because a batch's CRC covers neither its offset nor its epoch.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use batch::Batches;
+use bytes::{Buf, BufMut, Bytes};
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
+
+const TRAILER_BYTES: usize = 14;
+const VERSION: u16 = 0;
+const WAL_MAGIC: &[u8; 4] = b"VWAL";
+const MARKS_MAGIC: &[u8; 4] = b"VMRK";
+const SECTION_BYTES: usize = 76;
+const MARK_BYTES: usize = 48;
+const REFERENCE_BYTES: usize = 40;
+
+/// A topic id and a partition.
+pub type Key = crate::PartitionKey;
+
+/// Why an object cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WalError {
+    /// The directory needs this many bytes from the end of the object.
+    #[error("the directory needs {0} bytes")]
+    Incomplete(usize),
+    /// A check has failed.
+    #[error("the object is corrupt")]
+    Corrupt,
+    /// A later release wrote the object.
+    #[error("the object has format version {0}; upgrade Vltava")]
+    Version(u16),
+}
+
+/// The CRC-32C of these bytes.
+pub fn checksum(bytes: &[u8]) -> u32 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+}
+
+/// Identifies a WAL object. It displays as the object's name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectId {
+    /// The incarnation of the bucket's owner.
+    pub incarnation: u64,
+    /// The epoch of the broker that wrote it.
+    pub broker_epoch: i64,
+    /// That broker.
+    pub broker: NodeId,
+    /// Counts the objects of one broker process.
+    pub sequence: u64,
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "vltava/{}/wal/{}/{}-{:012}", self.incarnation, self.broker, self.broker_epoch, self.sequence)
+    }
+}
+
+impl ObjectId {
+    /// The object with this name.
+    pub fn parse(name: &str) -> Option<ObjectId> {
+        let (incarnation, rest) = name.strip_prefix("vltava/")?.split_once("/wal/")?;
+        let (broker, rest) = rest.split_once('/')?;
+        let (broker_epoch, sequence) = rest.rsplit_once('-')?;
+        Some(ObjectId {
+            incarnation: incarnation.parse().ok()?,
+            broker_epoch: broker_epoch.parse().ok()?,
+            broker: broker.parse().ok()?,
+            sequence: sequence.parse().ok()?,
+        })
+    }
+}
+
+/// Where the bytes of a section are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reference {
+    /// The object.
+    pub object: ObjectId,
+    /// The position in it.
+    pub position: u32,
+    /// The number of bytes.
+    pub length: u32,
+    /// Their CRC-32C.
+    pub crc: u32,
+}
+
+impl Reference {
+    /// The positions in the object.
+    pub fn range(&self) -> Range<u64> {
+        u64::from(self.position)..u64::from(self.position) + u64::from(self.length)
+    }
+
+    fn put_range(&self, out: &mut Vec<u8>) {
+        [self.position, self.length, self.crc].into_iter().for_each(|it| out.put_u32(it));
+    }
+
+    fn get_range(object: ObjectId, bytes: &mut &[u8]) -> Reference {
+        Reference { object, position: bytes.get_u32(), length: bytes.get_u32(), crc: bytes.get_u32() }
+    }
+}
+
+/// What a leader adds to a diskless partition in a Fetch response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Referral {
+    /// The bucket has all records below this offset; -1 if the leader does not know one.
+    pub stored_end: Offset,
+    /// Consecutive sections, in place of the records. The first holds the fetch offset.
+    pub references: Vec<Reference>,
+}
+
+impl Referral {
+    /// The value of the tagged field.
+    pub fn encode(&self) -> Bytes {
+        let mut out = self.stored_end.to_be_bytes().to_vec();
+        for reference in &self.references {
+            out.put_u64(reference.object.incarnation);
+            out.put_i64(reference.object.broker_epoch);
+            out.put_i32(reference.object.broker);
+            out.put_u64(reference.object.sequence);
+            reference.put_range(&mut out);
+        }
+        out.into()
+    }
+
+    /// Reads the value of the tagged field.
+    pub fn decode(bytes: &[u8]) -> Result<Referral, WalError> {
+        let (stored_end, rest) = bytes.split_first_chunk().ok_or(WalError::Corrupt)?;
+        let references = entries(rest, REFERENCE_BYTES)?.map(|mut it| {
+            let (incarnation, broker_epoch, broker, sequence) = (it.get_u64(), it.get_i64(), it.get_i32(), it.get_u64());
+            Reference::get_range(ObjectId { incarnation, broker_epoch, broker, sequence }, &mut it)
+        });
+        Ok(Referral { stored_end: Offset::from_be_bytes(*stored_end), references: references.collect() })
+    }
+}
+
+/// Consecutive batches of one partition that have the same leader epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Section {
+    /// The partition.
+    pub key: Key,
+    /// The epoch of the leader that uploaded the section.
+    pub leader_epoch: LeaderEpoch,
+    /// The epoch in the batches.
+    pub batch_epoch: LeaderEpoch,
+    /// The epoch of the record before `first`; -1 if it is unknown.
+    pub previous_epoch: LeaderEpoch,
+    /// The first offset.
+    pub first: Offset,
+    /// The offset after the last record.
+    pub next: Offset,
+    /// The log start offset before the upload.
+    pub log_start: Offset,
+    /// The high watermark before the upload.
+    pub high_watermark: Offset,
+    /// Where the batches are.
+    pub reference: Reference,
+}
+
+/// The end of a WAL object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Directory {
+    /// The metadata log has created the topics of all sections by this offset.
+    pub metadata_offset: Offset,
+    /// In the order of their positions.
+    pub sections: Vec<Section>,
+}
+
+impl Directory {
+    /// The bytes that follow the sections.
+    pub fn encode(&self) -> Bytes {
+        let mut out = self.metadata_offset.to_be_bytes().to_vec();
+        for it in &self.sections {
+            put_key(it.key, &mut out);
+            [it.leader_epoch, it.batch_epoch, it.previous_epoch].into_iter().for_each(|it| out.put_i32(it));
+            [it.first, it.next, it.log_start, it.high_watermark].into_iter().for_each(|it| out.put_i64(it));
+            it.reference.put_range(&mut out);
+        }
+        seal(out, WAL_MAGIC)
+    }
+
+    /// Reads the last bytes of an object that has `size` bytes.
+    pub fn decode(object: ObjectId, size: u64, tail: &[u8]) -> Result<Directory, WalError> {
+        let (metadata_offset, rest) = unseal(tail, size, WAL_MAGIC)?.split_first_chunk().ok_or(WalError::Corrupt)?;
+        let sections = entries(rest, SECTION_BYTES)?.map(|mut it| {
+            let section = Section {
+                key: get_key(&mut it),
+                leader_epoch: it.get_i32(),
+                batch_epoch: it.get_i32(),
+                previous_epoch: it.get_i32(),
+                first: it.get_i64(),
+                next: it.get_i64(),
+                log_start: it.get_i64(),
+                high_watermark: it.get_i64(),
+                reference: Reference::get_range(object, &mut it),
+            };
+            let is_valid = (0..section.next).contains(&section.first) && section.reference.range().end <= size;
+            is_valid.then_some(section).ok_or(WalError::Corrupt)
+        });
+        let sections = sections.collect::<Result<_, _>>()?;
+        Ok(Directory { metadata_offset: Offset::from_be_bytes(*metadata_offset), sections })
+    }
+}
+
+/// What a leader has reported about a tiered partition. The greater of two marks is the later one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark {
+    /// The leader's epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset at which that epoch starts.
+    pub epoch_start: Offset,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// Remote segments hold the records below this offset.
+    pub tiered_end: Offset,
+}
+
+impl Mark {
+    /// Are the records that a leader uploaded below `next` tiered, deleted or truncated?
+    pub fn supersedes(&self, leader_epoch: LeaderEpoch, next: Offset) -> bool {
+        let kept_end = if leader_epoch < self.leader_epoch { next.min(self.epoch_start) } else { next };
+        leader_epoch <= self.leader_epoch && kept_end <= self.tiered_end.max(self.log_start)
+    }
+}
+
+/// The latest mark of each partition.
+pub type Marks = BTreeMap<Key, Mark>;
+
+/// The content of a broker's marks object.
+pub fn encode_marks(marks: &Marks) -> Bytes {
+    let mut out = Vec::new();
+    for (key, mark) in marks {
+        put_key(*key, &mut out);
+        out.put_i32(mark.leader_epoch);
+        [mark.epoch_start, mark.log_start, mark.tiered_end].into_iter().for_each(|it| out.put_i64(it));
+    }
+    seal(out, MARKS_MAGIC)
+}
+
+/// Reads a marks object.
+pub fn decode_marks(bytes: &[u8]) -> Result<Marks, WalError> {
+    let marks = entries(unseal(bytes, bytes.len() as u64, MARKS_MAGIC)?, MARK_BYTES)?.map(|mut it| {
+        let (key, leader_epoch) = (get_key(&mut it), it.get_i32());
+        (key, Mark { leader_epoch, epoch_start: it.get_i64(), log_start: it.get_i64(), tiered_end: it.get_i64() })
+    });
+    Ok(marks.collect())
+}
+
+/// The batches whose last offset is in this range.
+pub fn batches_in(records: &Bytes, offsets: Range<Offset>) -> Bytes {
+    let length_below = |offset: Offset| -> usize {
+        let batches = Batches::stored(records).map_while(Result::ok);
+        batches.take_while(|it| it.last_offset() < offset).map(|it| it.bytes().len()).sum()
+    };
+    records.slice(length_below(offsets.start)..length_below(offsets.end.max(offsets.start)))
+}
+
+fn put_key((topic_id, partition): Key, out: &mut Vec<u8>) {
+    out.put_slice(&topic_id.to_bytes());
+    out.put_i32(partition);
+}
+
+fn get_key(bytes: &mut &[u8]) -> Key {
+    (Uuid::from_bytes(bytes.get_u128().to_be_bytes()), bytes.get_i32())
+}
+
+fn entries(bytes: &[u8], size: usize) -> Result<impl Iterator<Item = &[u8]>, WalError> {
+    Some(bytes.chunks_exact(size)).filter(|it| it.remainder().is_empty()).ok_or(WalError::Corrupt)
+}
+
+fn seal(mut out: Vec<u8>, magic: &[u8; 4]) -> Bytes {
+    [out.len() as u32, checksum(&out)].into_iter().for_each(|it| out.put_u32(it));
+    out.put_u16(VERSION);
+    out.put_slice(magic);
+    out.into()
+}
+
+fn unseal<'t>(tail: &'t [u8], size: u64, magic: &[u8; 4]) -> Result<&'t [u8], WalError> {
+    let (before, mut trailer) = tail.split_at(tail.len().checked_sub(TRAILER_BYTES).ok_or(WalError::Corrupt)?);
+    let (length, crc, version) = (trailer.get_u32() as usize, trailer.get_u32(), trailer.get_u16());
+    if trailer != magic || (length + TRAILER_BYTES) as u64 > size {
+        return Err(WalError::Corrupt);
+    }
+    if version != VERSION {
+        return Err(WalError::Version(version));
+    }
+    let start = before.len().checked_sub(length).ok_or(WalError::Incomplete(length + TRAILER_BYTES))?;
+    Some(&before[start..]).filter(|it| checksum(it) == crc).ok_or(WalError::Corrupt)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_round_trip_and_every_flipped_bit_is_rejected() {
+        let object = ObjectId { incarnation: 1, broker_epoch: 2, broker: 3, sequence: 4 };
+        assert_eq!(ObjectId::parse(&object.to_string()), Some(object));
+        let (key, reference) = ((Uuid::from_bytes([7; 16]), 8), Reference { object, position: 5, length: 6, crc: 7 });
+        let epochs = Section { leader_epoch: 3, batch_epoch: 2, previous_epoch: 1, ..Section::default() };
+        let section = Section { key, first: 10, next: 12, log_start: 4, high_watermark: 9, reference, ..epochs };
+        let directory = Directory { metadata_offset: 11, sections: vec![section; 2] };
+        let bytes = directory.encode();
+        assert_eq!(Directory::decode(object, 999, &bytes), Ok(directory));
+        assert_eq!(Directory::decode(object, 999, &bytes[1..]), Err(WalError::Incomplete(bytes.len())));
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.to_vec();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(Directory::decode(object, 999, &flipped).is_err(), "bit {bit}");
+            assert!(Directory::decode(object, 999, &bytes[..bit / 8]).is_err());
+        }
+        let marks = Marks::from([(key, Mark { leader_epoch: 1, epoch_start: 2, log_start: 3, tiered_end: 4 })]);
+        assert_eq!(decode_marks(&encode_marks(&marks)), Ok(marks));
+        let referral = Referral { stored_end: 9, references: vec![reference; 2] };
+        assert_eq!(Referral::decode(&referral.encode()), Ok(referral));
+    }
+}
