@@ -14,14 +14,14 @@ pub(crate) struct ShareCounts {
 }
 
 impl ShareCounts {
-    pub(crate) fn print(&self, labels: &[(&str, &str)], page: &mut Page) {
+    pub(crate) fn print(&self, prefix: &str, labels: &[(&str, &str)], page: &mut Page) {
         for (name, count) in [
             ("totalsharefetch", &self.fetches),
             ("failedsharefetch", &self.failed_fetches),
             ("totalshareacknowledgement", &self.acknowledgements),
             ("failedshareacknowledgement", &self.failed_acknowledgements),
         ] {
-            page.counter(&format!("kafka_server_brokertopicmetrics_{name}requests_total"), labels, count.value());
+            page.counter(&format!("{prefix}_{name}requests_total"), labels, count.value());
         }
     }
 }

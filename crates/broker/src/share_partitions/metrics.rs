@@ -89,7 +89,7 @@ impl ShareMetrics {
     }
 
     fn print(&self, page: &mut Page) {
-        self.requests.print(&[], page);
+        self.requests.print("kafka_server_brokertopicmetrics", &[], page);
         self.parked.print("ShareFetch", page);
         page.counter("kafka_server_delayedsharefetchmetrics_expires_total", &[], self.parked.expired());
         page.counter("kafka_server_sharesessioncache_sharesessionevictions_total", &[], self.evictions.value());
@@ -130,7 +130,8 @@ impl SharePartitions {
         self.metrics.print(page);
         for topic in self.parts.partitions.topics() {
             if let Some(counts) = topic.counts().shares.get() {
-                counts.print(&[("topic", topic.name())], page);
+                // Under the name of the totals, a query with `sum()` would count each request twice.
+                counts.print("vltava_topic", &[("topic", topic.name())], page);
             }
         }
         let sessions: Vec<_> = self.sessions.lock().values().map(|it| it.partition_count()).collect();

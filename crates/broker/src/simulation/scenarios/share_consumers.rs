@@ -335,14 +335,15 @@ fn share_fetch_is_throttled_and_counted() {
         r#"recordacknowledgements_total{ackType="Accept"} 1"#,
         "sharesessionscount 1",
         in_flight,
-        "totalsharefetchrequests_total 2",
-        r#"totalsharefetchrequests_total{topic="t"} 2"#,
-        r#"totalshareacknowledgementrequests_total{topic="t"} 1"#,
+        r#"vltava_topic_totalsharefetchrequests_total{topic="t"} 2"#,
+        r#"vltava_topic_totalshareacknowledgementrequests_total{topic="t"} 1"#,
         r#"requesttopicpartitionsfetchratio_count{group="queue"} 2"#,
         r#"inflightbatchmessagecount_sum{group="queue",topic="t",partition="0"} 2"#,
     ] {
         assert!(page.contains(line), "{line} is not in {page}");
     }
+    let name = "kafka_server_brokertopicmetrics_totalsharefetchrequests_total";
+    assert_eq!(Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix(name))), [" 2"]);
 }
 
 #[test]
