@@ -3,13 +3,14 @@
 //! One write is in flight at a time. All changes that are made meanwhile go into the next one.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use config::OffsetReset;
 use observe::Seldom;
 use shares::StateBatch;
-use shares::coordinator::{LogEpoch, ShareState};
+use shares::coordinator::{LogEpoch, ShareState, merge};
 use shares::partition::{SharePartition, StateWrite};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
@@ -116,7 +117,7 @@ impl LedPartition {
                     self.progress.set((self.change(|machine, _| machine.complete_write()).unwrap_or(0), None));
                 }
                 Job::Read(number) => {
-                    let stored = Box::pin(self.read(self.leader_epoch)).await?;
+                    let stored = Box::pin(self.read()).await?;
                     if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
                         return Err(ErrorCode::NotLeaderOrFollower);
                     }
@@ -154,20 +155,26 @@ impl LedPartition {
         let has_backoff = self.state.lock().config.options.backoff_ms > 0;
         let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
         // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
-        let superseded = predecessor.filter(|epoch| *epoch < unclean[1]);
-        if let Some(epoch) = superseded {
-            // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
-            let mut stored = self.read(epoch).await?;
-            if stored.log_epoch.replace(LogEpoch::Reset(epoch)).is_none() {
-                self.follow_truncation(&mut stored, unclean).await?;
-            }
+        // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
+        let (mut superseded, mut truncated) = (None, None::<ShareState>);
+        if let Some(first) = predecessor
+            && let Some((epoch, mut stored)) = self.read_as_predecessor(first..unclean[1].min(self.leader_epoch)).await?
+            && stored.log_epoch.is_none()
+        {
+            superseded = Some(LogEpoch::Reset(epoch));
+            stored.log_epoch = superseded;
+            truncated = self.follow_truncation(&mut stored, unclean).await?.then_some(stored);
         }
-        let mut stored = self.read(self.leader_epoch).await?;
+        let mut stored = self.read().await?;
+        if let Some(kept) = truncated.filter(|it| it.state_epoch == stored.state_epoch) {
+            // The coordinator has also dropped the batches before the truncation. They are written again below.
+            stored.batches = merge(&kept.batches, &stored.batches, stored.start_offset);
+        }
         let is_new = stored.start_offset < 0;
         if is_new {
             stored.start_offset = self.initial_offset().await?;
         } else if self.leader_epoch > 0 {
-            stored.log_epoch = stored.log_epoch.or(superseded.map(LogEpoch::Reset));
+            stored.log_epoch = stored.log_epoch.or(superseded);
             tasks::sleep(LEASE).await;
         }
         let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
@@ -216,6 +223,20 @@ impl LedPartition {
         }
     }
 
+    /// The epoch of the last leader that has read the state, and the state. `None` if that epoch is after these.
+    async fn read_as_predecessor(
+        &self,
+        epochs: Range<LeaderEpoch>,
+    ) -> Result<Option<(LeaderEpoch, ShareState)>, ErrorCode> {
+        let (persister, key) = (&self.shares.parts.persister, &self.key);
+        loop {
+            match truncation::first_unfenced(epochs.clone(), move |epoch| persister.read(key, epoch)).await {
+                Ok(found) => return Ok(found),
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
     /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
     async fn follow_truncation(&self, stored: &mut ShareState, unclean: [LeaderEpoch; 2]) -> Result<bool, ErrorCode> {
         let from = end_of(stored.start_offset, &stored.batches);
@@ -252,9 +273,9 @@ impl LedPartition {
         Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
     }
 
-    async fn read(&self, leader_epoch: LeaderEpoch) -> Result<ShareState, ErrorCode> {
+    async fn read(&self) -> Result<ShareState, ErrorCode> {
         loop {
-            match self.shares.parts.persister.read(&self.key, leader_epoch).await {
+            match self.shares.parts.persister.read(&self.key, self.leader_epoch).await {
                 Ok(stored) => return Ok(stored),
                 Err(code) => self.before_retry(code).await?,
             }

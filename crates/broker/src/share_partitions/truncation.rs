@@ -1,6 +1,8 @@
 //! Compares a group's stored state with the log. After an unclean election or the loss of the log's tail, new records
 //! get offsets that the group has finished. The state of these offsets must be removed, or the group would skip them.
 
+use std::ops::Range;
+
 use batch::Header;
 use shares::coordinator::{LogEpoch, ShareState};
 use storage::EpochStart;
@@ -81,6 +83,24 @@ fn first_batch_offset(partition: &Partition, offset: Offset) -> Option<Offset> {
     Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
 }
 
+/// Reads a state with the first of these leader epochs that the coordinator accepts.
+///
+/// After an offset reset, Kafka's coordinator reports epoch 0, but still fences the epochs before that of the last
+/// reader. The search is linear, because a read with a later epoch would replace that one.
+pub(super) async fn first_unfenced<F: Future<Output = Result<ShareState, ErrorCode>>>(
+    epochs: Range<LeaderEpoch>,
+    read: impl Fn(LeaderEpoch) -> F,
+) -> Result<Option<(LeaderEpoch, ShareState)>, ErrorCode> {
+    // Kafka rejects a negative epoch.
+    for epoch in epochs.start.max(0)..epochs.end {
+        match read(epoch).await {
+            Err(ErrorCode::FencedLeaderEpoch) => {}
+            result => return result.map(|state| Some((epoch, state))),
+        }
+    }
+    Ok(None)
+}
+
 /// Removes the state from this offset on.
 pub(super) fn truncate(stored: &mut ShareState, end: Offset) {
     (stored.start_offset, stored.log_epoch) = (stored.start_offset.min(end), None);
@@ -100,6 +120,22 @@ mod tests {
             log.iter().zip(0..).map(|(&epoch, start_offset)| EpochStart { epoch, start_offset }).collect();
         epochs.dedup_by_key(|it| it.epoch);
         epochs
+    }
+
+    #[tokio::test]
+    async fn last_reader_is_found_when_kafka_reports_an_older_epoch() {
+        for (reported, last_reader, expected) in [(-1, -1, Some(0)), (3, 3, Some(3)), (0, 4, Some(4)), (0, 5, None)] {
+            let read = |epoch: LeaderEpoch| {
+                std::future::ready(match epoch {
+                    ..0 => Err(ErrorCode::InvalidRequest),
+                    _ if epoch < last_reader => Err(ErrorCode::FencedLeaderEpoch),
+                    _ => Ok(ShareState::default()),
+                })
+            };
+            assert_eq!(first_unfenced(reported..5, read).await.unwrap().map(|(epoch, _)| epoch), expected);
+        }
+        let failed = first_unfenced(0..5, |_| std::future::ready(Err(ErrorCode::RequestTimedOut))).await;
+        assert_eq!(failed, Err(ErrorCode::RequestTimedOut));
     }
 
     #[test]

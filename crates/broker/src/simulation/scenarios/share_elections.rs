@@ -62,11 +62,15 @@ fn share_offset_reset_does_not_skip_the_records_that_a_second_unclean_election_b
     assert_eq!(Member::waiting("one", A, 3_000).fetch(world, &[]), "0-3#1");
 }
 
-/// Stores a start offset without a log epoch. One of A and C must be the share coordinator.
+/// Accepts the offsets 1 to 3 without a log epoch. One of A and C must be the share coordinator.
 fn write_state_as_kafka(world: &mut World, start_offset: i64) {
     let topic_id = world.machine(1).node().unwrap().cluster.image().topic_id(TOPIC).unwrap();
     let leader_epoch = world.registration().leader_epoch;
-    let partitions = vec![write::Partition { state_epoch: -1, leader_epoch, start_offset, ..Default::default() }];
+    let (delivery_state, delivery_count) = (shares::DeliveryState::Acknowledged.id(), 1);
+    let state_batches =
+        vec![write::StateBatche { first_offset: 1, last_offset: 3, delivery_state, delivery_count, ..Default::default() }];
+    let partitions =
+        vec![write::Partition { state_epoch: -1, leader_epoch, start_offset, state_batches, ..Default::default() }];
     let topics = vec![write::Topic { topic_id, partitions, ..Default::default() }];
     let request = wire::WriteShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
     let codes = [A, C].map(|broker| {
@@ -81,12 +85,12 @@ fn write_state_as_kafka(world: &mut World, start_offset: i64) {
 
 #[test]
 fn share_state_from_kafka_moves_back_only_after_an_unclean_election() {
-    for (is_clean, expected) in [(false, "2-4#1"), (true, "4-6#1")] {
+    for (is_clean, start_offset, expected) in [(false, 4, "2-4#1"), (false, 0, "0-0#1 2-4#1"), (true, 4, "4-6#1")] {
         let world = &mut queue_in(cluster(&shape(1), &[A, B], &[]), &[EARLIEST]);
         world.stop(B);
         (0..2).for_each(|_| world.write(A, "accepted"));
         world.run_for(1_000);
-        write_state_as_kafka(world, 4);
+        write_state_as_kafka(world, start_offset);
         world.run_for(1_000);
         if is_clean {
             world.restart(B);
