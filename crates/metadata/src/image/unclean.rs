@@ -48,6 +48,7 @@ fn is_recovering(partition: &Partition) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use records::metadata::{decode, encode_one};
     use records::{MetadataRecord, PartitionChangeRecord, RemoveTopicRecord, TopicRecord};
 
     use super::*;
@@ -65,7 +66,20 @@ mod tests {
             let change =
                 PartitionChangeRecord { topic_id, partition_id, leader, leader_recovery_state, ..Default::default() };
             image.apply(&MetadataRecord::PartitionChange(change)).unwrap();
-            std::mem::take(&mut image).to_records().iter().for_each(|record| image.apply(record).unwrap());
+            for version in 0..=2 {
+                let mut replayed = ClusterImage::new();
+                for mut record in image.to_records() {
+                    if let MetadataRecord::Partition(partition) = &record {
+                        let bytes = encode_one(partition, version).unwrap();
+                        let plain = PartitionRecord { unknown_tags: Default::default(), ..partition.clone() };
+                        let added = bytes.len() - encode_one(&plain, version).unwrap().len();
+                        assert_eq!(added, if expected[1] == NO_EPOCH { 0 } else { 11 });
+                        record = decode(bytes).unwrap().0;
+                    }
+                    replayed.apply(&record).unwrap();
+                }
+                assert_eq!(replayed, image);
+            }
             assert_eq!(image.unclean_elections(topic_id, 0), expected);
         }
         image.apply(&MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() })).unwrap();
