@@ -31,6 +31,7 @@ mod live_config;
 mod log_manager;
 mod memory;
 mod metrics;
+mod mirrors;
 mod moves;
 mod node;
 mod pace;

@@ -27,6 +27,7 @@ use crate::isr::IsrManager;
 use crate::kraft::{Kraft, Liveness};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
+use crate::mirrors::Mirrors;
 use crate::moves::Moves;
 use crate::partition::{Partition, Partitions};
 use crate::peers::{BrokerClient, LostBrokers, Peers};
@@ -106,6 +107,7 @@ pub(crate) struct Broker {
     pub(crate) compaction: Arc<Compaction>,
     pub(crate) scrubber: Arc<Scrubber>,
     pub(crate) moves: Arc<Moves>,
+    pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) telemetry: Telemetry,
     /// `fetch.max.bytes`.

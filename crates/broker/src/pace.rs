@@ -33,7 +33,8 @@ impl Pace {
         !stop.is_cancelled()
     }
 
-    fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
+    /// Takes these bytes, and returns how long the earlier ones must still wait.
+    pub(crate) fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
         let seconds = bytes as f64 / bytes_per_second.max(1.0);
         // Below a microsecond there is nothing to wait for, and without a limit there never is.
         let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return Duration::ZERO };

@@ -82,6 +82,10 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The memory limit for share sessions and the in-flight records of share partitions, in bytes."
     "vltava.telemetry.memory.bytes" Long = Is("67108864"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for client instances and the metrics that they push, in bytes."
+    "vltava.mirror.memory.bytes" Long = Is("268435456"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The memory limit for the fetch responses of all mirrors on this broker, in bytes."
+    "vltava.mirror.allowed.locations" List = Is(""), Any, Medium, ReadOnly, Yes;
+        "The token endpoint URLs and the files on this broker that the settings of a mirror may name."
     "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for committed offsets on this node, including their group ids, in bytes."
     "vltava.max.fetch.session.partitions" Int = Is("500000"), AtLeast(0), Medium, ReadOnly, Yes;

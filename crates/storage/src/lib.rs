@@ -56,6 +56,6 @@ pub use log::{
 };
 pub use log::{CleanerPosition, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;
-pub use producers::{ActiveProducer, VerificationGuard};
+pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};
 pub use segment::Room;

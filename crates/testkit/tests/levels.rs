@@ -115,7 +115,7 @@ const BROKER: Layers = &[
     &["kraft", "log_manager"],
     &["controller_link", "detector", "format"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
-    &["compaction", "publish", "scrub", "share_partitions"],
+    &["compaction", "mirrors", "publish", "scrub", "share_partitions"],
     &["node"],
     &["request", "gauges", "http"],
     &["api"],

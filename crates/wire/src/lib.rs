@@ -12,6 +12,7 @@ mod encoded;
 mod error;
 pub mod frame;
 mod message;
+pub mod mirrors;
 mod newer_apis;
 #[cfg(any(test, feature = "arbitrary"))]
 mod probe;

@@ -9,6 +9,7 @@ use metadata::controller::{
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command, Refusal};
 use types::ErrorCode;
+use wire::mirrors::Tagged;
 use wire::{ApiKey, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
@@ -57,6 +58,13 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             let response = peer.ask(&request).await?;
             let block = ProducerIdBlock { first: response.producer_id_start, length: response.producer_id_len };
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
+        }
+        Command::UpdateMirror(it) => {
+            let request = wire::AllocateProducerIdsRequest { broker_id: -1, unknown_tags: it.to_tags(), ..Default::default() };
+            let response = peer.ask(&request).await?;
+            let report = wire::MirrorReport::from_tags(&response.unknown_tags);
+            let message = report.map_err(|_| PeerError::Unsupported(ApiKey::AllocateProducerIds))?.error_message;
+            (response.error_code, Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))))
         }
         Command::AssignReplicasToDirs(it) => {
             // The broker reads the result for each replica from the metadata log.

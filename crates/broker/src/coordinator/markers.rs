@@ -353,6 +353,8 @@ impl MarkerWriter {
                         Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
                     Written::Appended(partition, records)
                 }
+                // The partition has rejected the transaction's records too, so there is nothing to end.
+                Err(crate::partition::AppendError::Mirrored(_)) => Written::Refused(ErrorCode::None),
                 Err(error) => Written::Refused(error.code()),
             }
         };

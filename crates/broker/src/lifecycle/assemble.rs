@@ -36,6 +36,7 @@ use crate::live_config::LiveConfig;
 use crate::log_manager::LogManager;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
+use crate::mirrors::{MirrorParts, Mirrors};
 use crate::moves::Moves;
 use crate::node::{Broker, Node};
 use crate::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
@@ -196,6 +197,16 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         metrics: node.metrics.replication.clone(),
         throttles: throttles.clone(),
     };
+    let mirrors = Mirrors::new(MirrorParts {
+        logs: logs.clone(),
+        cluster_id: node.cluster_id.clone(),
+        random: node.random.clone(),
+        peers: peers.clone(),
+        controller: node.controller.clone(),
+        groups: groups.clone(),
+        offsets_topic: crate::api::topics::auto_create::topic(node, types::CONSUMER_OFFSETS),
+        background: background.clone(),
+    });
     let isr = IsrManager {
         node: node.id,
         clock: clock.clone(),
@@ -228,6 +239,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         groups,
         transactions: Arc::new(transactions),
         markers,
+        mirrors,
         persister,
         coordinators: brokers(),
         scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),

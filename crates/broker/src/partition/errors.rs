@@ -13,6 +13,9 @@ pub(crate) enum AppendError {
     /// The log refuses, or cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The topic is a copy that this mirror maintains.
+    #[error("the topic is a read-only copy that mirror '{0}' maintains: write to the source, or run `vltava mirrors promote {0}`")]
+    Mirrored(Box<str>),
     /// Another node leads.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
@@ -31,6 +34,7 @@ impl AppendError {
         match self {
             AppendError::Batch(error) => error.code(),
             AppendError::Storage(error) => error.code(),
+            AppendError::Mirrored(_) => ErrorCode::PolicyViolation,
             AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
             AppendError::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
         }

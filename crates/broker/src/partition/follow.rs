@@ -69,7 +69,7 @@ impl Partition {
     }
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
-    fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
+    pub(super) fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
         let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
         if directory.room() < limit {
             Ok(())

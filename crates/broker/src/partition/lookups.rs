@@ -50,7 +50,8 @@ impl Partition {
     /// counts from its start, even before it has a record.
     pub(crate) fn earliest(&self) -> (Offset, LeaderEpoch) {
         let offset = self.log_start();
-        let current = self.as_leader(|leader| (leader.start() <= offset).then_some(leader.epoch())).flatten();
+        let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
+        let current = current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 
@@ -66,6 +67,7 @@ impl Partition {
         if !(0..current).contains(&epoch) {
             return Ok((NO_EPOCH, NO_OFFSET));
         }
+        let start = self.start_of_own_records(current, start);
         // Read first: an append can add the current epoch to the log at any time.
         let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
         let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;

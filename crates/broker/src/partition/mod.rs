@@ -14,6 +14,7 @@ mod follow;
 mod integrity;
 mod lease;
 mod lookups;
+mod mirror;
 mod placement;
 mod produce;
 mod read;
@@ -30,6 +31,7 @@ pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
 pub(crate) use integrity::Awaited;
 pub(crate) use lease::Lease;
+pub(crate) use mirror::SourceBatches;
 pub(crate) use produce::{ProduceFrom, QueuedBatch, TopicRules};
 pub(crate) use read::{Isolation, Read, ReadRequest};
 pub(crate) use registry::{Partitions, Topic};
@@ -76,6 +78,7 @@ pub(crate) struct Partition {
     write_gate: Mutex<()>,
     role: Mutex<Role>,
     placement: placement::Placement,
+    mirroring: mirror::Mirroring,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
     commits: commit_waiters::CommitWaiters,
@@ -117,6 +120,7 @@ impl Partition {
             write_gate: Mutex::default(),
             role: Mutex::new(Role::Follower { leader: NO_NODE, epoch: NO_EPOCH, last_term: None }),
             placement: placement::Placement::default(),
+            mirroring: mirror::Mirroring::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
             commits: commit_waiters::CommitWaiters::default(),

@@ -101,7 +101,7 @@ impl Partition {
         result
     }
 
-    fn note_truncation(&self, directory: &Arc<LogDirectory>) {
+    pub(super) fn note_truncation(&self, directory: &Arc<LogDirectory>) {
         let Truncations { loaded_end, fetched_end, pending, is_pending } = &self.truncations;
         loaded_end.fetch_min(self.log_end(), Ordering::Relaxed);
         fetched_end.fetch_min(self.log_end(), Ordering::Relaxed);

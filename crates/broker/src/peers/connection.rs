@@ -53,7 +53,7 @@ impl Connection {
     }
 
     /// Can this idle connection carry another request?
-    pub(super) fn is_usable(&mut self) -> bool {
+    pub(crate) fn is_usable(&mut self) -> bool {
         !self.is_expiring() && self.link.poll_receive(&mut Context::from_waker(Waker::noop())).is_pending()
     }
 

@@ -3,6 +3,7 @@
 
 mod brokers;
 mod connection;
+pub(crate) mod foreign;
 mod lost;
 mod pool;
 pub(crate) mod query;
@@ -106,6 +107,11 @@ pub(crate) trait Transport: Debug + Send + Sync {
 
     /// Uses these settings for later connections.
     fn reconfigure(&self, settings: &Arc<Settings>);
+
+    /// The transport to another cluster.
+    fn foreign(&self, config: &vltava_client::ClientConfig) -> Arc<dyn Transport> {
+        Arc::new(foreign::Foreign::new(config.clone()))
+    }
 }
 
 /// A new connection.

@@ -65,7 +65,7 @@ impl Transport for Tcp {
                 }
                 explain(&error, &settings, role)
             })?;
-            let link = Box::new(TcpLink { stream: raw.stream, buffer: BytesMut::new() });
+            let link = link(raw.stream);
             Ok(Dialed { link, api_versions: raw.api_versions, lifetime: raw.session_lifetime })
         })
     }
@@ -102,6 +102,10 @@ fn explain(error: &ConnectError, settings: &Settings, role: Role) -> PeerError {
         ),
         _ => error.to_string(),
     })
+}
+
+pub(super) fn link(stream: Box<dyn Stream>) -> Box<dyn Link> {
+    Box::new(TcpLink { stream, buffer: BytesMut::new() })
 }
 
 struct TcpLink {

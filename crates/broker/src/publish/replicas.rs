@@ -80,6 +80,7 @@ impl ReplicaPublisher {
         }
         // An upgrade of `metadata.version` can introduce directory assignments.
         let mut is_report_due = !changes.features.is_empty();
+        self.update_mirrored(changes, image);
         let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
         self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
@@ -114,6 +115,15 @@ impl ReplicaPublisher {
         if !deleted.is_empty() {
             self.groups.topics_deleted(&deleted);
             self.share_state.topics_deleted(&deleted);
+        }
+    }
+
+    /// Precedes the changes of role, so that no new leader acts on a mirrored topic's earlier state.
+    fn update_mirrored(&self, changes: &Changes, image: &ClusterImage) {
+        let changed = changes.configs.iter().filter(|it| it.kind == metadata::image::mirror::RESOURCE_TYPE);
+        for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
+            let state = image.read_only_topic(topic.name());
+            topic.partitions().iter().for_each(|partition| partition.set_mirrored(state.clone()));
         }
     }
 
@@ -208,6 +218,7 @@ impl ReplicaPublisher {
             Ok((log, directory)) => {
                 let partition = Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone());
                 config.apply_throttles(&partition);
+                partition.set_mirrored(config.mirrored.clone());
                 if is_retry {
                     tracing::info!(%partition, "fetching an offline replica again from its leader");
                     partition.await_first_fetch();
@@ -225,6 +236,7 @@ impl ReplicaPublisher {
 
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage) {
         partition.set_placement(self.node, Some(registration));
+        self.directories.at(partition.directory()).into_iter().for_each(|it| partition.rewind_mirrored(it));
         if is_electable(registration, self.node) {
             self.directories.replaced.remove(partition.log().partition());
         }

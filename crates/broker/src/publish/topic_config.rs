@@ -20,6 +20,7 @@ pub(super) struct TopicConfig {
     allows_unclean_election: bool,
     throttled_as_leader: Throttled,
     throttled_as_follower: Throttled,
+    pub(super) mirrored: Option<metadata::image::mirror::MirroredTopic>,
 }
 
 /// The partitions of a topic whose replicas on this broker are throttled.
@@ -70,6 +71,7 @@ impl TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
             allows_unclean_election: options.unclean_leader_election_enable,
+            mirrored: image.read_only_topic(topic),
             throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),
             throttled_as_follower: Throttled::of(&options.follower_replication_throttled_replicas, settings.node_id()),
         }

@@ -64,7 +64,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
     results
 }
 
-fn new_id(draft: &Draft<'_>, random: &mut Random) -> Uuid {
+pub(super) fn new_id(draft: &Draft<'_>, random: &mut Random) -> Uuid {
     loop {
         let id = random.uuid();
         if !draft.image().acls().contains_key(&id) {

@@ -97,7 +97,7 @@ pub(super) fn alter_each<C>(
     results
 }
 
-fn change(draft: &mut Draft<'_>, resource: &ConfigResource, mut changes: Vec<Change>) -> Result<(), Refusal> {
+pub(super) fn change(draft: &mut Draft<'_>, resource: &ConfigResource, mut changes: Vec<Change>) -> Result<(), Refusal> {
     check_kind(resource)?;
     let present = draft.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = Configs::clone(&present);
@@ -183,6 +183,10 @@ fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) ->
 
 fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value: Option<&Str>) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    let is_enabled = value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    if resource.kind == ResourceType::TOPIC && *name == "diskless.enable" && is_enabled {
+        super::mirrors::check_not_mirrored(draft, &resource.name, "it cannot be diskless")?;
+    }
     let of_brokers = resource.kind == ResourceType::BROKER;
     if of_brokers && *name == MIN_IN_SYNC_REPLICAS && draft.keeps_eligible_replicas() {
         if !resource.name.is_empty() {

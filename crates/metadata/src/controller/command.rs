@@ -70,6 +70,8 @@ pub enum Command {
     RenewDelegationToken(ChangeDelegationToken),
     /// A delegation token ends.
     ExpireDelegationToken(ChangeDelegationToken),
+    /// Changes a mirror and its topics. The answer is `NoOp`.
+    UpdateMirror(Box<wire::MirrorUpdate>),
     /// The log shall move on, so that readers see that it lives.
     NoOp,
 }
@@ -188,6 +190,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         Command::CreateDelegationToken(it) => Answer::CreateDelegationToken(delegation_tokens::create(draft, now, it)),
         Command::RenewDelegationToken(it) => Answer::RenewDelegationToken(delegation_tokens::renew(draft, now, &it)),
         Command::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(delegation_tokens::expire(draft, now, &it)),
+        Command::UpdateMirror(it) => Answer::NoOp(mirrors::update(draft, &it)),
         Command::NoOp => {
             no_op::write(draft);
             Answer::NoOp(Ok(()))

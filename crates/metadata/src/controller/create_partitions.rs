@@ -50,7 +50,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
         let result = if twice.contains(&topic.name) {
             Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
-            extend(draft, &topic, &mut left, &mut random)
+            super::mirrors::check_not_mirrored(draft, &topic.name, "add the partitions at the source")
+                .and_then(|()| extend(draft, &topic, &mut left, &mut random))
         };
         results.push(CreatePartitionsResult { name: topic.name, result });
     }
@@ -60,7 +61,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     results
 }
 
-fn extend(draft: &mut Draft<'_>, more: &MorePartitions, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
+pub(super) fn extend(draft: &mut Draft<'_>, more: &MorePartitions, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
     let Some(topic) = draft.image().topic(&more.name).cloned() else {
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };

@@ -102,7 +102,7 @@ pub(super) fn named_twice<'n>(names: impl Iterator<Item = &'n Str>) -> BTreeSet<
     names.filter(|name| !seen.insert(*name)).cloned().collect()
 }
 
-fn create_topic(
+pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     topic: &NewTopic,
     left: &mut usize,

@@ -49,6 +49,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<Delete
             } else {
                 let record = RemoveTopicRecord { topic_id: topic.topic_id, ..Default::default() };
                 draft.push(MetadataRecord::RemoveTopic(record));
+                topic.name.iter().for_each(|name| super::mirrors::forget_topic(draft, name));
                 Ok(())
             };
         }

@@ -36,6 +36,7 @@ mod elections;
 mod fencing;
 mod hints;
 mod incremental_alter_configs;
+mod mirrors;
 mod no_op;
 mod options;
 mod partition_change;

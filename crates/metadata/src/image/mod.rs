@@ -11,6 +11,7 @@ pub(crate) mod acl;
 mod apply;
 mod changes;
 mod config;
+pub mod mirror;
 mod nodes;
 pub mod quota;
 pub(crate) mod size;

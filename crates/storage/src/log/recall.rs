@@ -53,6 +53,9 @@ fn look_back(state: &LogState, producers: &mut Producers, bytes: u64) -> Result<
                 break;
             }
             seen += 1;
+            if crate::producers::is_reset(&header) {
+                known.clear();
+            }
             if header.has_producer_id() && !header.is_control() {
                 known.entry(header.producer_id()).or_default().note_batch(&header);
             }

@@ -19,6 +19,15 @@ use crate::error::StorageError;
 use crate::format::producer_snapshot::{self, SnapshotEntry};
 use crate::log::Origin;
 
+/// At a transaction marker with this producer id, a log forgets its producers. It follows the records that were mirrored
+/// from another cluster, whose producer ids may be given out again here. To Apache Kafka it is an ordinary abort marker.
+pub const RESET_PRODUCER_ID: i64 = i64::MAX;
+
+/// Is this the marker of [`RESET_PRODUCER_ID`]?
+pub(crate) fn is_reset(batch: &Header) -> bool {
+    batch.producer_id() == RESET_PRODUCER_ID && batch.is_control()
+}
+
 /// Proof that the transaction coordinator was asked whether a producer's transaction includes this partition. It is good for the
 /// first batch of that transaction only (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,12 +253,26 @@ impl Producers {
         origin: Origin,
     ) -> Result<(Applied, Undo), StorageError> {
         let producer_id = batch.producer_id();
+        if is_reset(batch) {
+            // A failed write does not undo this: no producer can write before the marker is in the log.
+            self.entries.retain(|_, entry| entry.transaction_start.is_some());
+            if !self.entries.contains_key(&producer_id) {
+                return Ok((Applied::Plain, Undo { producer_id, before: None }));
+            }
+        }
         let slot = self.entries.get_mut(&producer_id);
         let mut entry = slot.as_deref().cloned().unwrap_or_default();
         let applied = match marker {
             Some((marker, timestamp)) => {
                 sequence::check_marker(&entry, batch, &marker, origin)?;
                 entry.end_transaction(producer_id, batch, &marker, timestamp)
+            }
+            // Compaction has removed the marker. The empty batch keeps the producer's epoch, and starts no transaction.
+            None if batch.is_control() => {
+                entry.enter_epoch(entry.epoch.max(batch.producer_epoch()));
+                entry.last_timestamp = entry.last_timestamp.max(batch.max_timestamp());
+                entry.last_use = batch.last_offset();
+                Applied::Plain
             }
             None => {
                 let verification = self.verifications.get(&producer_id);

@@ -1,12 +1,22 @@
 //! AllocateProducerIds (67), version 0: gives a broker a block of producer ids (KIP-730).
+//!
+//! A request with a tagged field changes a mirror instead.
 
 use metadata::controller::AllocateProducerIds;
-use metadata::{Answer, Command};
-use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
+use metadata::{Answer, Command, Refusal};
+use types::ErrorCode;
+use wire::mirrors::Tagged;
+use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport, MirrorUpdate, UnknownTags};
 
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
+    if MirrorUpdate::is_in(&request.unknown_tags) {
+        let result = update_mirror(&context, &request.unknown_tags).await;
+        let (error_code, error_message) = (super::code_of(&result), result.err().map(|it| it.message).unwrap_or_default());
+        let unknown_tags = MirrorReport { error_code, error_message, ..Default::default() }.to_tags();
+        return AllocateProducerIdsResponse { error_code, unknown_tags, ..Default::default() };
+    }
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;
@@ -17,4 +27,11 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         producer_id_len,
         ..Default::default()
     }
+}
+
+async fn update_mirror(context: &Context, tags: &UnknownTags) -> Result<(), Refusal> {
+    context.require_cluster_action().map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
+    let update = MirrorUpdate::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
+    let pick = |answer| if let Answer::NoOp(result) = answer { Some(result) } else { None };
+    super::submit(context, Command::UpdateMirror(Box::new(update)), pick).await
 }

@@ -40,7 +40,7 @@ impl SeenTransactions {
     pub(super) fn meet(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
         self.begin_up_to(batch.last_offset());
         if batch.is_control() {
-            let is_held = self.held.remove(&batch.producer_id());
+            let is_held = self.held.remove(&batch.producer_id()) || crate::producers::is_reset(batch.header());
             return Ok(self.meet_control(batch)? && !is_held);
         }
         if !batch.is_transactional() {

@@ -7,6 +7,7 @@
 mod alerts;
 mod client_metrics;
 mod groups;
+mod mirrors;
 mod page;
 mod topics;
 
@@ -23,6 +24,9 @@ use crate::node::Node;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
+    if mirrors::is_requested(&request.unknown_tags) {
+        return Box::pin(mirrors::handle(&context, &request.unknown_tags)).await;
+    }
     let needs_cluster = request.include_status
         || request.include_history
         || request.include_clients

@@ -1,0 +1,57 @@
+//! Mirror requests and tasks, which travel in tagged fields of DescribeActivity.
+//!
+//! Authorization: Describe on the cluster to describe mirrors, DescribeConfigs to see their settings, Alter to change
+//! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
+
+use metadata::Refusal;
+use security::{Operation, Resource};
+use types::ErrorCode;
+use wire::mirrors::Tagged;
+use wire::{DescribeActivityResponse, MirrorReport, MirrorRequest, MirrorResponse, MirrorTask, UnknownTags};
+
+use crate::request::Context;
+
+pub(super) fn is_requested(tags: &UnknownTags) -> bool {
+    MirrorRequest::is_in(tags) || MirrorTask::is_in(tags)
+}
+
+pub(super) async fn handle(context: &Context, tags: &UnknownTags) -> DescribeActivityResponse {
+    let unknown_tags = if MirrorTask::is_in(tags) {
+        let failed = |it: Refusal| MirrorReport { error_code: it.code.code(), error_message: it.message, ..Default::default() };
+        task(context, tags).await.unwrap_or_else(failed).to_tags()
+    } else {
+        let failed = |it: Refusal| MirrorResponse { error_code: it.code.code(), error_message: it.message, ..Default::default() };
+        request(context, tags).await.unwrap_or_else(failed).to_tags()
+    };
+    DescribeActivityResponse { unknown_tags, ..Default::default() }
+}
+
+fn decode<M: Tagged>(tags: &UnknownTags) -> Result<M, Refusal> {
+    M::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))
+}
+
+async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Refusal> {
+    context.require_cluster_action().map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
+    context.node.broker().mirrors.perform(&decode(tags)?).await
+}
+
+async fn request(context: &Context, tags: &UnknownTags) -> Result<MirrorResponse, Refusal> {
+    let request: MirrorRequest = decode(tags)?;
+    let operation = if request.action == "describe" { Operation::Describe } else { Operation::Alter };
+    if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
+        return Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, format!("this needs {operation:?} on the cluster")));
+    }
+    let mut response = context.node.broker().mirrors.handle(&request).await?;
+    // A principal that may alter the cluster can grant itself any right, and must see all that a switch loses.
+    if request.action == "origins" || !context.would_allow(Operation::Alter, Resource::CLUSTER) {
+        for mirror in &mut response.mirrors {
+            mirror.topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
+            if !context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER) {
+                mirror.settings.clear();
+                mirror.problems.truncate(1);
+                mirror.problems.fill("the details need DescribeConfigs on the cluster".into());
+            }
+        }
+    }
+    Ok(response)
+}

@@ -1,0 +1,172 @@
+//! Starts a switch. A failover does so at once. A promotion first checks that nothing would be lost, and otherwise
+//! returns the blockers and leaves the mirror running. The caller repeats its request until there are none.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metadata::image::mirror::{TopicState, key};
+use types::{Offset, Str};
+use wire::mirror_report::Replica;
+use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
+
+use super::describe::{describe, describe_topic};
+use super::gather::{Gathered, task};
+use super::local::FLUSH;
+use super::settings::Patterns;
+use super::source::Source;
+use super::sync::same_topics;
+use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
+use super::{Key, Mirrors, Result, invalid, offsets, topics};
+use crate::tasks;
+
+/// How long one request waits for the topics to become writable.
+const STOP_WAIT: Duration = Duration::from_secs(2);
+
+/// The topics of a request.
+struct Selection(Option<Patterns>);
+
+impl Selection {
+    fn includes(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|patterns| patterns.matches(topic))
+    }
+
+    /// Those whose switch has not started.
+    fn pending(&self, view: &View) -> Vec<LocalTopic> {
+        let is_pending = |it: &&LocalTopic| !matches!(it.stored.state(), TopicState::Stopping | TopicState::Stopped);
+        view.topics.values().filter(|it| self.includes(&it.image.name)).filter(is_pending).cloned().collect()
+    }
+}
+
+impl Mirrors {
+    pub(super) async fn switch(&self, mut view: View, request: &MirrorRequest, is_planned: bool) -> Result<MirrorResponse> {
+        let selection = Selection(Some(&request.topics).filter(|it| !it.is_empty()).map(|it| Patterns::parse("--topics", it)).transpose()?);
+        if selection.0.is_some() && !view.topics.keys().any(|name| selection.includes(name)) {
+            return Err(invalid(format!("no topic of mirror {} matches `{}`", view.name, request.topics)));
+        }
+        let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
+        let (mut response, stops_mirror) = (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
+        if stops_mirror || !selection.pending(&view).is_empty() {
+            let status = match &mut source {
+                Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
+                None => self.status(&view).await,
+            };
+            if request.dry_run || !response.blockers.is_empty() {
+                return Ok(respond(response, &view, &status, &selection));
+            }
+            let mut update = self.stopping(&selection.pending(&view), &status);
+            update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
+            tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
+            self.update(&mut view, update).await?;
+        }
+        let names: Vec<Str> = view.topics.keys().filter(|name| selection.includes(name)).cloned().collect();
+        let are_writable = self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
+        let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
+        // A broker reports only when it has the same metadata, and so accepts writes.
+        let view = self.view(&view.name);
+        let mut status = self.status(&view).await;
+        response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
+        if !is_done {
+            response.blockers.push(status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()));
+        } else if let Some(source) = &mut source {
+            // Nothing fences the source, so a producer may have written after the last check.
+            match source.metadata(Some(&names)).await {
+                Ok(topics) => status.source_ends.extend(source.end_offsets(&same_topics(&view, &topics)).await),
+                Err(error) => response.notes.push(format!("cannot check for late writes: {}", error.message).into()),
+            }
+        }
+        Ok(respond(response, &view, &status, &selection))
+    }
+
+    fn stopping(&self, topics: &[LocalTopic], status: &Gathered) -> MirrorUpdate {
+        let updates = topics.iter().map(|topic| {
+            let described = describe_topic(topic, "", status);
+            let ends: Vec<Offset> = described.partitions.iter().map(|it| it.source_end_offset).collect();
+            let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
+            entries.extend([entry(key::LAG_MS, described.lag_ms), entry(key::COMPLETE_MS, self.now_ms()), removal(key::ERROR)]);
+            topic.enter(TopicState::Stopping, entries)
+        });
+        of_topics(updates.collect())
+    }
+
+    /// Copies what is left, and adds the reasons against a promotion to the response.
+    async fn prepare(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        selection: &Selection,
+        request: &MirrorRequest,
+        response: &mut MirrorResponse,
+    ) -> Result<Gathered> {
+        if view.state() == PAUSED {
+            return Err(invalid(format!("the mirror is paused: run `vltava mirrors resume {}` first", view.name)));
+        }
+        let (mut topics, blockers) = (topics::list(source, view).await?, &mut response.blockers);
+        topics.retain(|name, _| selection.includes(name));
+        blockers.extend(self.follow_source(source, view, &topics, true).await?.into_iter().map(|it| it.1));
+        let (pending, mut topics) = (selection.pending(view), same_topics(view, &topics));
+        topics.retain(|name, _| view.image.read_only_topic(name).is_some());
+        let (ends, mut status) = (source.end_offsets(&topics).await, self.status(view).await);
+        status.source_ends.extend(ends.clone());
+        for topic in &pending {
+            let described = describe_topic(topic, "", &status);
+            if described.state == TopicState::Failed.name() {
+                return Err(invalid(format!("topic {} has failed: {}", described.name, described.error)));
+            }
+            let reason = match described.state == TopicState::Mirroring.name() {
+                true => topic.keys().iter().find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
+                false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
+            };
+            blockers.extend(reason.map(Str::from));
+        }
+        if blockers.is_empty() && !request.dry_run {
+            // From the next version on, no older copy of the offsets can overwrite the final one.
+            self.update(view, MirrorUpdate::default()).await?;
+        }
+        let found = offsets::read(source, &ends, true).await;
+        blockers.extend(found.problems);
+        blockers.extend(found.groups.iter().filter(|it| it.is_active).map(|it| {
+            Str::from(format!("group {} has members at the source: stop them, or add it to groups.exclude", it.group_id))
+        }));
+        response.notes.extend(found.share_groups.iter().map(share_group_note));
+        if blockers.is_empty() && !request.dry_run {
+            blockers.extend(self.copy_offsets(view, found.groups).await?);
+            blockers.extend(self.flush(view, &pending, &ends).await);
+            if source.end_offsets(&topics).await != ends {
+                blockers.push("the source still receives records: stop its producers".into());
+            }
+        }
+        Ok(status)
+    }
+
+    /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
+    async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
+        let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
+        let (key, _) = ends.iter().find(|(key, end)| flushed.leaders.get(*key).is_none_or(|it| it.committed_end != **end))?;
+        let reason = flushed.leaders.get(key).map_or("no leader has responded", |it| it.error.as_str());
+        Some(format!("{}-{} is not durable here yet: {reason}", key.0, key.1).into())
+    }
+}
+
+pub(super) fn share_group_note(id: &Str) -> Str {
+    format!("the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`").into()
+}
+
+fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, quiet_ms: i64) -> Option<String> {
+    let reason = match source_end.copied().zip(leader) {
+        None => "has no leader at the source".to_owned(),
+        Some((end, it)) if it.high_watermark < end => format!("is {} records behind", end - it.high_watermark),
+        Some((_, it)) if it.source_end_offset < 0 => "has not been compared with the source yet".to_owned(),
+        Some((end, it)) if it.log_end_offset != end || it.idle_ms < quiet_ms => {
+            "has not been idle at the source for long enough: stop its producers".to_owned()
+        }
+        Some((end, it)) if it.last_stable_offset < end => "has an open transaction: let it end at the source".to_owned(),
+        Some(_) => return None,
+    };
+    Some(format!("{}-{} {reason}", key.0, key.1))
+}
+
+fn respond(response: MirrorResponse, view: &View, status: &Gathered, selection: &Selection) -> MirrorResponse {
+    let mut mirror = describe(view, status);
+    mirror.topics.retain(|topic| selection.includes(&topic.name));
+    MirrorResponse { mirrors: vec![mirror], ..response }
+}

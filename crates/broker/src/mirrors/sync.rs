@@ -1,0 +1,164 @@
+//! The coordinator's periodic work: topics, configs, ACLs and group offsets follow the source, and the failures that
+//! leaders have found are stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::mirror::{TopicState, key};
+use tokio::time::Instant;
+use types::{ErrorCode, Offset, Str};
+use wire::MirrorReport;
+use wire::mirror_report::SourceEnd;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::copy::{check_identity, tombstone_ms};
+use super::gather::Gathered;
+use super::source::{Source, SourceTopics};
+use super::view::{ACTIVE, LocalTopic, View, entry, of_topics};
+use super::{Key, Mirrors, Result, Running, acls, offsets, topics};
+use crate::tasks;
+
+/// Configs and ACLs are compared in one of this many rounds.
+const ROUNDS_PER_FULL: u64 = 6;
+const MAX_PROBLEMS: usize = 20;
+/// The progress of a compacted topic is stored at most this often.
+const MIN_CHECKPOINT_MS: i64 = 10_000;
+
+/// The result of the coordinator's last round.
+#[derive(Default)]
+pub(super) struct Status {
+    problems: Vec<Str>,
+    /// What a switch or a rewind is waiting for.
+    pub(super) waiting: Vec<Str>,
+    /// When all group offsets were last copied, and the number of groups.
+    synced: Option<(Instant, usize)>,
+    source_ends: BTreeMap<Key, Offset>,
+}
+
+impl Status {
+    pub(super) fn age(&self) -> Option<Duration> {
+        self.synced.map(|(at, _)| tasks::now() - at)
+    }
+
+    pub(super) fn add_to(&self, report: &mut MirrorReport) {
+        report.problems = self.waiting.iter().chain(&self.problems).take(MAX_PROBLEMS).cloned().collect();
+        report.sync_age_ms = self.age().map_or(-1, |age| age.as_millis() as i64);
+        report.group_count = self.synced.map_or(0, |it| it.1 as i32);
+        let end = |(key, offset): (&Key, &Offset)| SourceEnd { topic: key.0.clone(), partition: key.1, offset: *offset, ..Default::default() };
+        report.source_ends = self.source_ends.iter().map(end).collect();
+    }
+}
+
+impl Running {
+    /// Logs the problems that are new.
+    pub(super) fn set_problems(&self, mut problems: Vec<Str>) {
+        problems.truncate(MAX_PROBLEMS);
+        let mut status = self.sync.lock();
+        for problem in problems.iter().filter(|it| !status.problems.contains(it)) {
+            tracing::warn!(mirror = %self.name, %problem, "a mirror cannot follow its source");
+        }
+        status.problems = problems;
+    }
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    for number in 0..u64::MAX {
+        if !mirrors.is_coordinator(&mirrors.image()) {
+            *running.sync.lock() = Status::default();
+            source = source.fork();
+            mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
+        }
+        let is_full = number.is_multiple_of(ROUNDS_PER_FULL) || !running.sync.lock().problems.is_empty();
+        match round(&mirrors, &running, &mut source, is_full).await {
+            Ok(problems) => running.set_problems(problems),
+            Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
+            Err(_) if mirrors.view(&running.name).state() != ACTIVE => running.set_problems(Vec::new()),
+            Err(error) => running.set_problems(vec![error.message]),
+        }
+        tasks::sleep(source.settings.sync_interval).await;
+    }
+}
+
+async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_full: bool) -> Result<Vec<Str>> {
+    let mut view = mirrors.view(&running.name);
+    let status = mirrors.status(&view).await;
+    let updates: Vec<_> = view.topics_in(TopicState::Mirroring).iter().filter_map(|it| store_progress(it, &status)).collect();
+    if !updates.is_empty() {
+        mirrors.update(&mut view, of_topics(updates)).await?;
+    }
+    // Also for a paused or stopped mirror: the end offsets show its lag, or producers that were left behind.
+    let topics = topics::list(source, &view).await?;
+    let ends = source.end_offsets(&same_topics(&view, &topics)).await;
+    {
+        let known = &mut running.sync.lock().source_ends;
+        known.retain(|key, _| view.topics.contains_key(&key.0));
+        known.extend(ends);
+    }
+    if view.state() != ACTIVE {
+        return Ok(Vec::new());
+    }
+    let is_copied = |key: &Key| view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics));
+    let copied: BTreeMap<Key, Offset> =
+        status.leaders.iter().filter(|it| is_copied(it.0)).map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    let mut problems: Vec<Str> = mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
+    let mut found = offsets::read(source, &copied, false).await;
+    let count = found.groups.len();
+    found.problems.extend(mirrors.copy_offsets(&mut view, found.groups).await?);
+    if found.problems.is_empty() {
+        running.sync.lock().synced = Some((tasks::now(), count));
+    }
+    problems.extend(found.problems);
+    Ok(problems)
+}
+
+fn is_same(local: &LocalTopic, topics: &SourceTopics) -> bool {
+    check_identity(topics.get(&local.image.name), local.stored.source_topic_id()).is_ok()
+}
+
+/// The source's topics of which the mirror has a copy.
+pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
+    let same = topics.iter().filter(|(name, _)| view.topics.get(*name).is_some_and(|it| is_same(it, topics)));
+    same.map(|(name, topic)| (name.clone(), topic.clone())).collect()
+}
+
+/// Stores a leader's failure, or how far a compacted topic is complete, for later leaders.
+fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> {
+    let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
+    if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
+        return Some(topic.fail(&format!("partition {}: {}", failed.partition, failed.error)));
+    }
+    let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
+    let is_due = complete_ms - topic.stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(tombstone_ms(&topic.stored)? / 4);
+    is_due.then(|| topic.update(vec![entry(key::COMPLETE_MS, complete_ms)]))
+}
+
+impl Mirrors {
+    /// Applies the source's topics, and with `is_full` its configs and ACLs. Returns the problems by topic; those of the
+    /// whole mirror have an empty name.
+    pub(super) async fn follow_source(&self, source: &mut Source, view: &mut View, topics: &SourceTopics, is_full: bool) -> Result<Vec<(Str, Str)>> {
+        let mut plan = topics::plan(source, view, topics, is_full, self.now_ms()).await?;
+        for topic in std::mem::take(&mut plan.conflicts) {
+            plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
+        }
+        let has_updates = !plan.updates.is_empty();
+        if has_updates && self.update(view, of_topics(plan.updates.clone())).await.is_err() {
+            // One topic that the controller rejects must not keep the others out.
+            for topic in plan.updates {
+                let name = topic.name.clone();
+                match self.update(view, of_topics(vec![topic])).await {
+                    Err(error) if matches!(error.code, ErrorCode::InvalidUpdateVersion | ErrorCode::BrokerNotAvailable) => return Err(error),
+                    result => plan.problems.extend(result.err().map(|error| (name, error.message))),
+                }
+            }
+        }
+        if is_full || has_updates {
+            match acls::plan(source, view).await {
+                Ok(Some(update)) => self.update(view, update).await?,
+                Ok(None) => {}
+                Err(error) => plan.problems.push((Str::EMPTY, error.message)),
+            }
+        }
+        Ok(plan.problems)
+    }
+}

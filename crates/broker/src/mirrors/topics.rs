@@ -1,0 +1,123 @@
+//! Decides which topics and partitions to create, and keeps the local leader epochs above the source's.
+//!
+//! Batches keep the source's leader epochs. Clients ignore metadata with a lower epoch than they have seen in a batch,
+//! and followers do not append batches from a higher one.
+
+use metadata::ConfigResource;
+use metadata::image::Configs;
+use metadata::image::mirror::{TopicState, key};
+use types::{LeaderEpoch, Str};
+use wire::metadata_response::Topic as SourceTopic;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::copy::{Stop, check_identity};
+use super::source::{self, Source, SourceTopics};
+use super::view::{LocalTopic, View, entry};
+use super::{Result, configs, unavailable};
+
+/// The local epochs are raised this far above the source's, when half of that distance is left.
+const EPOCH_MARGIN: LeaderEpoch = 1_000;
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) updates: Vec<TopicUpdate>,
+    /// Selected topics that exist here outside any mirror, as they would be created.
+    pub(super) conflicts: Vec<TopicUpdate>,
+    /// By topic.
+    pub(super) problems: Vec<(Str, Str)>,
+}
+
+impl Plan {
+    pub(super) fn add_problem(&mut self, topic: &Str, problem: &str) {
+        self.problems.push((topic.clone(), format!("topic {topic}: {problem}").into()));
+    }
+}
+
+/// The source's topics that the mirror has or selects.
+pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
+    let mut topics = source.metadata(None).await?;
+    topics.retain(|name, it| view.topics.contains_key(name) || (!it.is_internal && source.settings.selects_topic(name)));
+    Ok(topics)
+}
+
+/// Without `all_configs`, only the configs of new topics are read.
+pub(super) async fn plan(source: &mut Source, view: &View, topics: &SourceTopics, all_configs: bool, now_ms: i64) -> Result<Plan> {
+    let is_due = |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
+    let names: Vec<Str> = topics.keys().filter(is_due).cloned().collect();
+    let (mut described, mut plan) = (configs::read(source, &names).await?, Plan::default());
+    for (name, topic) in topics {
+        let configs = described.remove(name).transpose();
+        if let Some(local) = view.topics.get(name) {
+            let configs = configs.inspect_err(|error| plan.add_problem(name, &error.message)).unwrap_or_default();
+            plan.updates.extend(follow(source, view, local, topic, configs.as_ref()));
+            continue;
+        }
+        let configs = source::check(topic.error_code, "Read on the topic").and(configs);
+        let configs = configs.and_then(|it| it.ok_or_else(|| unavailable("the source did not return its configs")));
+        match (configs, view.image.read_only_topic(name)) {
+            (_, Some(other)) => plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror())),
+            (Err(error), _) => plan.add_problem(name, &error.message),
+            (Ok(configs), None) => {
+                let list = if view.image.topic(name).is_some() { &mut plan.conflicts } else { &mut plan.updates };
+                list.push(add(source, view, name, topic, &configs, now_ms));
+            }
+        }
+    }
+    Ok(plan)
+}
+
+fn highest_epoch(topic: &SourceTopic) -> LeaderEpoch {
+    topic.partitions.iter().map(|it| it.leader_epoch).fold(0, LeaderEpoch::max)
+}
+
+fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &Configs, now_ms: i64) -> TopicUpdate {
+    let local = view.image.topic(name);
+    let epochs = local.iter().flat_map(|it| it.partitions.values()).map(|it| it.leader_epoch);
+    let state = if local.is_some() { TopicState::Rewinding } else { TopicState::Mirroring };
+    let entries = vec![
+        entry(key::MIRROR, &view.name),
+        entry(key::SOURCE_CLUSTER, &source.cluster_id),
+        entry(key::SOURCE_TOPIC, topic.topic_id),
+        entry(key::FIRST_LOCAL_EPOCH, epochs.fold(highest_epoch(topic), LeaderEpoch::max).saturating_add(EPOCH_MARGIN)),
+        entry(key::COMPLETE_MS, now_ms),
+        entry(key::STATE, state.name()),
+    ];
+    // By default, as many replicas as the source has, but at least three, as far as there are brokers.
+    let at_source = topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(0);
+    let replication_factor = match source.settings.replication_factor {
+        -1 => at_source.max(3).min(view.image.brokers().len()) as i16,
+        factor => factor,
+    };
+    let mut update = TopicUpdate {
+        name: name.detached(),
+        topic_id: view.image.topic_id(name).unwrap_or_default(),
+        partition_count: topic.partitions.len() as i32,
+        replication_factor,
+        entries,
+        ..TopicUpdate::default()
+    };
+    configs::merge(&mut update, &source.settings, configs, None);
+    update
+}
+
+fn follow(source: &Source, view: &View, local: &LocalTopic, topic: &SourceTopic, configs: Option<&Configs>) -> Option<TopicUpdate> {
+    match check_identity(Some(topic), local.stored.source_topic_id()) {
+        _ if local.stored.state() != TopicState::Mirroring => return None,
+        Err(Stop::Fail(reason)) => return Some(local.fail(&reason)),
+        // The leaders report it.
+        Err(Stop::Retry(_)) => return None,
+        Ok(_) => {}
+    }
+    let mut update = TopicUpdate { partition_count: topic.partitions.len() as i32, ..local.update(Vec::new()) };
+    let first_local = local.stored.first_local_epoch();
+    if highest_epoch(topic).saturating_add(EPOCH_MARGIN / 2) > first_local {
+        update.entries.push(entry(key::FIRST_LOCAL_EPOCH, highest_epoch(topic).saturating_add(EPOCH_MARGIN)));
+    }
+    if let Some(configs) = configs {
+        let own = view.image.configs_of(&ConfigResource::topic(&local.image.name)).cloned().unwrap_or_default();
+        configs::merge(&mut update, &source.settings, configs, Some((&local.stored, &own)));
+    }
+    let partitions = &local.image.partitions;
+    let is_behind = topic.partitions.len() > partitions.len() || partitions.values().any(|it| it.leader_epoch < first_local);
+    (is_behind || !update.entries.is_empty()).then_some(update)
+}

@@ -1,0 +1,100 @@
+//! One mirror in one metadata image, and the parts of its updates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use metadata::ClusterImage;
+use metadata::image::mirror::{MirroredTopic, TopicState, encode_offsets, key, settings_resource};
+use metadata::image::{Configs, Topic};
+use types::{Offset, Str};
+use wire::MirrorUpdate;
+use wire::mirror_update::{Entry, Setting, Topic as TopicUpdate};
+
+use super::Key;
+
+/// The states of a mirror. A stopped one has switched all its topics, and adds no more.
+pub(super) const ACTIVE: &str = "active";
+pub(super) const PAUSED: &str = "paused";
+pub(super) const STOPPED: &str = "stopped";
+
+/// A mirror. One that does not exist has version 0.
+pub(super) struct View {
+    pub(super) image: Arc<ClusterImage>,
+    pub(super) name: Str,
+    pub(super) version: i64,
+    pub(super) stored: Arc<Configs>,
+    pub(super) topics: BTreeMap<Str, LocalTopic>,
+}
+
+/// A topic of a mirror.
+#[derive(Clone)]
+pub(super) struct LocalTopic {
+    pub(super) image: Arc<Topic>,
+    pub(super) stored: MirroredTopic,
+}
+
+impl View {
+    pub(super) fn of(image: Arc<ClusterImage>, name: &str) -> View {
+        let own = image.mirrored_topics().filter(|(_, stored)| stored.mirror() == name);
+        View {
+            topics: own.map(|(topic, stored)| (topic.name.clone(), LocalTopic { image: topic.clone(), stored })).collect(),
+            stored: image.configs_of(&settings_resource(name)).cloned().unwrap_or_default(),
+            version: image.mirror_version(name),
+            name: name.into(),
+            image,
+        }
+    }
+
+    pub(super) fn state(&self) -> &str {
+        self.stored.get(key::STATE).map_or("", Str::as_str)
+    }
+
+    pub(super) fn topics_in(&self, state: TopicState) -> Vec<LocalTopic> {
+        self.topics.values().filter(|topic| topic.stored.state() == state).cloned().collect()
+    }
+}
+
+impl LocalTopic {
+    pub(super) fn keys(&self) -> Vec<Key> {
+        self.image.partitions.keys().map(|number| (self.image.name.clone(), *number)).collect()
+    }
+
+    pub(super) fn update(&self, entries: Vec<Entry>) -> TopicUpdate {
+        TopicUpdate { name: self.image.name.clone(), topic_id: self.image.id, entries, ..TopicUpdate::default() }
+    }
+
+    /// The state comes last, so that it is never visible without the other entries.
+    pub(super) fn enter(&self, state: TopicState, mut entries: Vec<Entry>) -> TopicUpdate {
+        entries.push(entry(key::STATE, state.name()));
+        self.update(entries)
+    }
+
+    pub(super) fn fail(&self, reason: &str) -> TopicUpdate {
+        tracing::error!(mirror = self.stored.mirror(), topic = %self.image.name, reason, "a mirrored topic has failed");
+        self.enter(TopicState::Failed, vec![entry(key::ERROR, reason)])
+    }
+}
+
+pub(super) fn names_of(topics: &[LocalTopic]) -> Vec<Str> {
+    topics.iter().map(|topic| topic.image.name.clone()).collect()
+}
+
+pub(super) fn entry(name: &str, value: impl ToString) -> Entry {
+    Entry { name: name.into(), value: Some(value.to_string().into()), ..Entry::default() }
+}
+
+pub(super) fn removal(name: &str) -> Entry {
+    Entry { name: name.into(), value: None, ..Entry::default() }
+}
+
+pub(super) fn offset_entries(name: &str, offsets: &[Offset]) -> Vec<Entry> {
+    encode_offsets(name, offsets).into_iter().map(|(name, value)| entry(&name, value)).collect()
+}
+
+pub(super) fn setting(name: &str, value: Option<&str>) -> Setting {
+    Setting { name: name.into(), value: value.map(Str::from), ..Setting::default() }
+}
+
+pub(super) fn of_topics(topics: Vec<TopicUpdate>) -> MirrorUpdate {
+    MirrorUpdate { topics, ..MirrorUpdate::default() }
+}

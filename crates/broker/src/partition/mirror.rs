@@ -1,0 +1,190 @@
+//! The writes to a mirrored partition: the source's batches, the markers that end the copy, and the truncation of a
+//! failback. Each checks the topic's state and the role under the write gate.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
+
+use batch::{BatchBuilder, EndTransactionMarker, Header, ValidatedBatch};
+use bytes::Bytes;
+use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use parking_lot::Mutex;
+use storage::{Append, LogDirectory, Origin, RESET_PRODUCER_ID, StorageError, Truncation};
+use types::{LeaderEpoch, NO_NODE, Offset};
+
+use super::{AppendError, Partition, Precedence, Unacknowledged};
+
+/// A replica's part in a mirror.
+#[derive(Debug, Default)]
+pub(super) struct Mirroring {
+    /// Spares the appends to other topics the lock.
+    is_read_only: AtomicBool,
+    topic: Mutex<Option<MirroredTopic>>,
+    /// The leader epoch in which this replica last appended the source's batches, and the offset after them.
+    epoch: AtomicI32,
+    end: AtomicI64,
+}
+
+/// Whole batches of the source that continue the copy.
+pub(crate) struct SourceBatches {
+    pub(crate) records: Bytes,
+    /// The log end offsets before and after the append.
+    pub(crate) from: Offset,
+    pub(crate) to: Offset,
+    /// An empty log first moves to this offset.
+    pub(crate) restart_at: Option<Offset>,
+    pub(crate) log_start: Offset,
+}
+
+impl Partition {
+    /// Makes the replica a read-only copy, or writable with `None`.
+    pub(crate) fn set_mirrored(&self, topic: Option<MirroredTopic>) {
+        if *self.mirroring.topic.lock() != topic {
+            let _gate = self.write_gate.lock();
+            self.mirroring.is_read_only.store(topic.is_some(), Ordering::Relaxed);
+            *self.mirroring.topic.lock() = topic;
+        }
+    }
+
+    fn mirrored_in(&self, state: TopicState) -> Option<MirroredTopic> {
+        self.mirroring.topic.lock().clone().filter(|topic| topic.state() == state)
+    }
+
+    /// Rejects the appends of producers and coordinators to a mirrored topic.
+    #[inline]
+    pub(super) fn check_not_mirrored(&self) -> Result<(), AppendError> {
+        if !self.mirroring.is_read_only.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.mirroring.topic.lock().as_ref().map_or(Ok(()), |topic| Err(AppendError::Mirrored(topic.mirror().into())))
+    }
+
+    /// Where the records of this leader epoch start. Mirrored batches keep the source's lower epochs, so they come
+    /// before that offset, although they were appended after `elected_at`.
+    pub(super) fn start_of_own_records(&self, epoch: LeaderEpoch, elected_at: Offset) -> Offset {
+        if self.mirroring.epoch.load(Ordering::Acquire) != epoch {
+            return elected_at;
+        }
+        self.mirroring.end.load(Ordering::Acquire).min(self.log_end()).max(elected_at)
+    }
+
+    /// The header of the last batch, if it is on this disk.
+    pub(crate) fn last_header(&self) -> Option<Header> {
+        let end = Some(self.log_end()).filter(|end| *end > self.log_start() && self.log.size() > 0)?;
+        let bytes = self.read_own(end - 1, 1).ok()??.read().ok()?;
+        Header::parse_stored(&bytes).ok().filter(|header| header.next_offset() == end)
+    }
+
+    /// Appends the source's batches unchanged, if this broker leads in this epoch.
+    pub(crate) fn append_mirrored(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &Arc<LogDirectory>,
+        batches: &SourceBatches,
+    ) -> Result<(), AppendError> {
+        let appended = self.with_patience(|| {
+            let _gate = self.lock_write_gate();
+            let is_current = self.check_leader(epoch).is_ok() && self.log_end() == batches.from;
+            if !is_current || self.mirrored_in(TopicState::Mirroring).is_none() {
+                return Err(AppendError::NotLeader);
+            }
+            // Before the append, because a follower can fetch the batches at once.
+            self.mirroring.end.store(batches.to, Ordering::Release);
+            self.mirroring.epoch.store(epoch, Ordering::Release);
+            let written = self.write_mirrored(epoch, directory, batches);
+            self.mirroring.end.store(self.log_end(), Ordering::Release);
+            Ok(written?)
+        });
+        self.log_has_grown(&Precedence::default());
+        appended
+    }
+
+    fn write_mirrored(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &Arc<LogDirectory>,
+        batches: &SourceBatches,
+    ) -> Result<(), StorageError> {
+        if let Some(offset) = batches.restart_at.filter(|_| self.log.size() == 0) {
+            crate::tasks::block_in_place(|| self.restart_log(directory, offset))?;
+        }
+        self.checkpoint_truncation()?;
+        self.log.advance_log_start(batches.log_start.min(self.high_watermark()))?;
+        if !batches.records.is_empty() {
+            self.check_free_space(directory)?;
+            self.log.append_as_follower(&batches.records, epoch)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the copy: aborts the open transactions, and appends the marker at which every replica forgets the source's
+    /// producers. A repetition adds nothing. Returns the offset after the last mirrored record, and what must be committed.
+    pub(crate) fn seal_mirrored(&self) -> Result<(Offset, Unacknowledged), AppendError> {
+        let gate = self.write_gate.lock();
+        let (term, epoch) = self.term_to_append(None, true)?;
+        let first_local = self.mirrored_in(TopicState::Stopping).ok_or(AppendError::NotLeader)?.first_local_epoch();
+        let local = self.log.epoch_starts()?.into_iter().find(|start| start.epoch >= first_local);
+        let common_end = local.map_or(self.log_end(), |start| start.start_offset);
+        let is_sealed = local.is_some() && self.last_header().is_some_and(|it| it.producer_id() == RESET_PRODUCER_ID);
+        let written = if is_sealed || self.log_end() == 0 { Ok(()) } else { self.append_final_markers(epoch) };
+        let end = self.log_end();
+        drop(gate);
+        self.log_has_grown(&Precedence::default());
+        let needs_disk = self.awaits_disk(true, self.context.clock.now_ms());
+        written.map(|()| (common_end, Unacknowledged { term, end, needs_isr: true, needs_disk }))
+    }
+
+    fn append_final_markers(&self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
+        self.checkpoint_truncation()?;
+        let open = self.log.active_producers()?.into_iter().filter(|it| it.transaction_start.is_some());
+        let producers = open.map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
+        for (id, epoch, coordinator_epoch) in producers.chain([(RESET_PRODUCER_ID, 0, 0)]) {
+            let marker = EndTransactionMarker { committed: false, coordinator_epoch };
+            let bytes = BatchBuilder::end_transaction(id, epoch, self.context.clock.now_ms(), marker).build()?;
+            let batch = ValidatedBatch::trusted(&bytes)?;
+            self.log.append(Append { batch, leader_epoch, origin: Origin::Replication, guard: None })?;
+        }
+        Ok(())
+    }
+
+    /// For a failback, truncates the records that the new source does not have. Every replica does that by itself,
+    /// before it takes its role in the new leader epoch.
+    pub(crate) fn rewind_mirrored(&self, directory: &Arc<LogDirectory>) {
+        let Some(topic) = self.mirrored_in(TopicState::Rewinding) else { return };
+        let ends = topic.offsets(key::COMMON_ENDS);
+        let Some(&common_end) = ends.get(self.number() as usize).filter(|end| **end >= 0) else { return };
+        let target = match topic.text(key::REMOVES) {
+            "tail" => common_end,
+            "all" => 0,
+            _ => return,
+        };
+        self.log.write_queued();
+        if self.log_end() <= target {
+            return;
+        }
+        // A log is never truncated during a term.
+        self.become_follower(NO_NODE, self.leader_epoch());
+        let _gate = self.write_gate.lock();
+        if let Err(error) = self.save_and_truncate(directory, common_end, target) {
+            tracing::error!(partition = %self, %error, "cannot truncate for a failback; restart the broker to try again");
+        }
+    }
+
+    fn save_and_truncate(&self, directory: &Arc<LogDirectory>, common_end: Offset, target: Offset) -> Result<(), StorageError> {
+        let (from, log_end) = (common_end.max(self.log_start()), self.log_end());
+        if from < log_end {
+            let (copy, omitted_bytes) = directory.keep_copy(&self.log, from, Truncation::Committed)?;
+            if omitted_bytes > 0 {
+                tracing::error!(partition = %self, copy = %copy.display(), omitted_bytes,
+                    "cannot save the records that a failback would truncate: delete the incomplete copy, free disk \
+                     space or raise vltava.log.truncated.max.bytes, and restart the broker");
+                return Ok(());
+            }
+            tracing::warn!(partition = %self, from, log_end, copy = %copy.display(),
+                "truncating for a failback; read the copy with `vltava log dump`, then delete it");
+        }
+        let truncated = self.log.truncate_to(target);
+        self.note_truncation(directory);
+        self.log.record_end();
+        truncated.and(self.checkpoint_truncation())
+    }
+}

@@ -1,0 +1,186 @@
+//! The state of mirrors, which copy topics from another cluster.
+//!
+//! It is stored in ConfigRecords of the resource type UNKNOWN, which Apache Kafka replays and ignores, and which no
+//! config request can read or change. A mirrored topic's resource has the topic's name. The others have a colon in theirs.
+
+use std::sync::Arc;
+
+use types::{LeaderEpoch, Offset, Str, Uuid};
+
+use super::{ClusterImage, ConfigResource, Configs, ResourceType};
+
+/// The type of all resources here.
+pub const RESOURCE_TYPE: ResourceType = ResourceType(0);
+const MIRROR_PREFIX: &str = "mirror:";
+/// The offsets in one value, which has a limited length.
+const OFFSETS_PER_VALUE: usize = 1_000;
+
+/// The keys of the stored state.
+pub mod key {
+    /// The state of a mirror or a topic.
+    pub const STATE: &str = "state";
+    /// Increases with every change of a mirror or its topics.
+    pub const VERSION: &str = "version";
+    /// The id of the source cluster.
+    pub const SOURCE_CLUSTER: &str = "source.cluster.id";
+    /// The name of a topic's mirror.
+    pub const MIRROR: &str = "mirror";
+    /// The topic's id in this cluster.
+    pub const TOPIC_ID: &str = "topic.id";
+    /// The topic's id at the source; zero if the source has no topic ids.
+    pub const SOURCE_TOPIC: &str = "source.topic.id";
+    /// Mirrored batches have lower leader epochs than this, and local leaders have at least this one.
+    pub const FIRST_LOCAL_EPOCH: &str = "first.local.epoch";
+    /// Why the topic has failed.
+    pub const ERROR: &str = "error";
+    /// Up to this time, the copy has missed no tombstone or marker. For a stopped topic, the time of the switch.
+    pub const COMPLETE_MS: &str = "complete.ms";
+    /// The lag at the switch.
+    pub const LAG_MS: &str = "lag.ms";
+    /// What a rewind may remove: `nothing`, `tail` or `all`.
+    pub const REMOVES: &str = "removes";
+    /// By partition: where the records end that both clusters have.
+    pub const COMMON_ENDS: &str = "common.ends";
+    /// By partition: the source's end offset, as far as it was known at the switch.
+    pub const SOURCE_ENDS: &str = "source.ends";
+    /// By partition: the number of transactions that the switch has aborted.
+    pub const ABORTED: &str = "aborted";
+    /// Precedes the name of a topic config. The value is the one that was last seen at the source.
+    pub const COPIED_PREFIX: &str = "config.";
+}
+
+/// The state of a mirrored topic. Only a stopped one accepts writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TopicState {
+    /// An existing topic is being truncated to the records that the source has too.
+    Rewinding,
+    /// The leaders fetch from the source, unless the mirror is paused.
+    Mirroring,
+    /// The copy cannot continue without an operator.
+    Failed,
+    /// The leaders abort open transactions and reset the producer state.
+    Stopping,
+    /// An ordinary topic. The state remains for a failback.
+    Stopped,
+}
+
+impl TopicState {
+    /// The stored name.
+    pub fn name(self) -> &'static str {
+        match self {
+            TopicState::Rewinding => "rewinding",
+            TopicState::Mirroring => "mirroring",
+            TopicState::Failed => "failed",
+            TopicState::Stopping => "stopping",
+            TopicState::Stopped => "stopped",
+        }
+    }
+
+    /// An unknown state counts as failed, which keeps the topic read-only.
+    fn named(name: &str) -> TopicState {
+        let known = [TopicState::Rewinding, TopicState::Mirroring, TopicState::Stopping, TopicState::Stopped];
+        known.into_iter().find(|state| state.name() == name).unwrap_or(TopicState::Failed)
+    }
+}
+
+/// The stored state of a topic that is or was mirrored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirroredTopic(Arc<Configs>);
+
+impl MirroredTopic {
+    /// All keys and values.
+    pub fn entries(&self) -> &Configs {
+        &self.0
+    }
+
+    /// One value; empty if it is not set.
+    pub fn text(&self, key: &str) -> &str {
+        self.0.get(key).map_or("", Str::as_str)
+    }
+
+    /// One value; -1 if it is not set.
+    pub fn number(&self, key: &str) -> i64 {
+        self.text(key).parse().unwrap_or(-1)
+    }
+
+    /// The name of its mirror.
+    pub fn mirror(&self) -> &str {
+        self.text(key::MIRROR)
+    }
+
+    /// Its state.
+    pub fn state(&self) -> TopicState {
+        TopicState::named(self.text(key::STATE))
+    }
+
+    /// See [`key::SOURCE_TOPIC`].
+    pub fn source_topic_id(&self) -> Uuid {
+        self.text(key::SOURCE_TOPIC).parse().unwrap_or(Uuid::ZERO)
+    }
+
+    /// See [`key::FIRST_LOCAL_EPOCH`].
+    pub fn first_local_epoch(&self) -> LeaderEpoch {
+        self.text(key::FIRST_LOCAL_EPOCH).parse().unwrap_or(0)
+    }
+
+    /// A value that [`encode_offsets`] has stored, by partition.
+    pub fn offsets(&self, key: &str) -> Vec<Offset> {
+        let values = (0..self.0.len()).map_while(|index| self.0.get(format!("{key}.{index}").as_str()));
+        values.flat_map(|value| value.split(',')).map(|offset| offset.parse().unwrap_or(-1)).collect()
+    }
+}
+
+/// The keys and values that store one number for each partition.
+pub fn encode_offsets(key: &str, offsets: &[Offset]) -> Vec<(String, String)> {
+    let joined = |offsets: &[Offset]| offsets.iter().map(Offset::to_string).collect::<Vec<_>>().join(",");
+    offsets.chunks(OFFSETS_PER_VALUE).enumerate().map(|(index, it)| (format!("{key}.{index}"), joined(it))).collect()
+}
+
+/// The resource with a mirror's settings.
+pub fn settings_resource(mirror: &str) -> ConfigResource {
+    ConfigResource { kind: RESOURCE_TYPE, name: format!("{MIRROR_PREFIX}{mirror}").into() }
+}
+
+/// The resource whose keys are the ids of the ACLs that a mirror has created.
+pub fn acls_resource(mirror: &str) -> ConfigResource {
+    ConfigResource { kind: RESOURCE_TYPE, name: format!("acls:{mirror}").into() }
+}
+
+/// The resource with a topic's state.
+pub fn topic_resource(topic: &str) -> ConfigResource {
+    ConfigResource { kind: RESOURCE_TYPE, name: topic.into() }
+}
+
+impl ClusterImage {
+    /// The names and the stored settings of all mirrors. The settings include secrets.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&str, &Arc<Configs>)> {
+        self.configs.iter_from(&settings_resource("")).map_while(|(resource, settings)| {
+            Some((resource.name.strip_prefix(MIRROR_PREFIX).filter(|_| resource.kind == RESOURCE_TYPE)?, settings))
+        })
+    }
+
+    /// A mirror's version; 0 if it does not exist.
+    pub fn mirror_version(&self, mirror: &str) -> i64 {
+        self.config(&settings_resource(mirror), key::VERSION).and_then(|it| it.parse().ok()).unwrap_or(0)
+    }
+
+    /// The state of a topic that is or was mirrored.
+    pub fn mirrored_topic(&self, name: &str) -> Option<MirroredTopic> {
+        let (stored, id) = (self.configs.get(&topic_resource(name))?, self.topic_id(name)?);
+        // An Apache Kafka controller leaves the state of a deleted topic behind.
+        let is_same = stored.get(key::TOPIC_ID).is_none_or(|it| it.parse::<Uuid>().ok() == Some(id));
+        is_same.then(|| MirroredTopic(stored.clone()))
+    }
+
+    /// The same, unless the topic is stopped.
+    pub fn read_only_topic(&self, name: &str) -> Option<MirroredTopic> {
+        self.mirrored_topic(name).filter(|it| it.state() != TopicState::Stopped)
+    }
+
+    /// All topics that are or were mirrored, in the order of their names.
+    pub fn mirrored_topics(&self) -> impl Iterator<Item = (&Arc<super::Topic>, MirroredTopic)> {
+        let resources = self.configs.iter_from(&topic_resource("")).take_while(|(it, _)| it.kind == RESOURCE_TYPE);
+        resources.filter_map(|(it, _)| Some((self.topic(&it.name)?, self.mirrored_topic(&it.name)?)))
+    }
+}
