@@ -6,12 +6,11 @@ set -euo pipefail
 source /etc/vltava/client.sh
 umask 077
 
-host=$POD_IP host_key=host.name prefixes=(kafkastore.)
-if [[ $host == *:* ]]; then host="[$host]"; fi
+host_key=host.name prefixes=(kafkastore.)
 if [[ $1 == connect ]]; then host_key=rest.advertised.host.name prefixes=("" producer. consumer. admin.); fi
 {
   echo "${prefixes[0]}bootstrap.servers=${BOOTSTRAP_SERVERS:?}"
-  echo "$host_key=$host"
+  echo "$host_key=$POD_IP"
   for prefix in "${prefixes[@]}"; do sed "s/^/$prefix/" /run/vltava/client.properties; done
   echo "$PROPERTIES"
 } >/run/vltava/service.properties
