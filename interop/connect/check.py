@@ -18,6 +18,7 @@ from pathlib import Path
 import capture
 import data
 import rest
+import routing
 import takeover
 from differences import report
 from servers import APACHE, HERE, LOGS, ApacheWorker, CheckError, Node, Postgres, Worker
@@ -65,7 +66,8 @@ def hand_over(part: str, sides: tuple[Side, Side], successor: Worker, number: in
 def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="connect-") as name, two_sides(Path(name)) as sides:
-        parts = {"rest": rest.observe, "data": data.observe, "capture": capture.observe, "files": takeover.prepare}
+        parts = {"rest": rest.observe, "data": data.observe, "routing": routing.observe,
+                 "capture": capture.observe, "files": takeover.prepare}
         results = [compare(part, sides, observe) for part, observe in parts.items()]
         apache = sides[0].worker
         with contextlib.closing(Worker(Path(name), sides[0].node, "side1", SETTINGS, "successor")) as successor:

@@ -16,10 +16,11 @@ from pathlib import Path
 import crashes
 import in_node
 import mirroring
+import snapshots
 import tutorial
 
 SCENARIOS = {"crashes": crashes.check, "in_node": in_node.check, "mirroring": mirroring.check,
-             "tutorial": tutorial.check}
+             "snapshots": snapshots.check, "tutorial": tutorial.check}
 # The scenarios mostly wait for sessions to expire.
 LANES = 2
 

@@ -48,7 +48,8 @@ impl Backfill {
         };
         match outcome {
             Err(error) if error.kind == ErrorKind::Data => {
-                capture.settings.warn(&format!("{id:.64}"), "rejected signal", &error);
+                tracing::info!(id, %error, "rejected a signal");
+                capture.settings.warn("signal", "rejected", &error);
                 capture.queue_mut().record(&id, 0, Some(&error.message));
                 Ok(())
             }

@@ -9,6 +9,7 @@ mod mqtt;
 mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
+mod search;
 mod servers;
 #[cfg_attr(not(feature = "s3"), allow(dead_code, reason = "optional connectors use the other helpers"))]
 mod sinks;

@@ -4,6 +4,7 @@
 pub mod mariadb;
 #[cfg(feature = "s3")]
 pub mod minio;
+pub mod opensearch;
 pub mod postgres;
-#[cfg(any(feature = "s3", all(feature = "mysql", feature = "sqlite")))]
+#[cfg_attr(not(feature = "s3"), allow(dead_code, reason = "optional servers use the other helpers"))]
 mod supervisor;

@@ -1,0 +1,173 @@
+//! The search sink against OpenSearch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::{Method, StatusCode, Uri};
+use connect_api::testing::TestHost;
+use connect_api::{Data, ErrorKind, Header, SinkRecord, SinkTask};
+use runtime::Random;
+use serde_json::{Value, json};
+
+use crate::servers::opensearch::OpenSearch;
+use crate::sinks::{plain, record, records, rejected, sink, start, typed};
+
+/// A task with the configuration of the manual, and further keys.
+async fn task(url: &str, extra: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
+    let page = include_str!("../../../../docs/connectors/elasticsearch.md");
+    let example: Value = page.split("```").nth(1).unwrap().trim_start_matches("json").parse().unwrap();
+    let mut config = Vec::from_iter(example["config"].as_object().unwrap().iter().map(|(key, it)| (&**key, it.as_str().unwrap())));
+    config.extend([("connection.url", url), ("read.timeout.ms", "0"), ("connection.timeout.ms", "0")]);
+    config.extend(extra);
+    let host = Arc::default();
+    let task = start(&host, example["config"]["connector.class"].as_str().unwrap(), &config).await;
+    (host, sink(task.unwrap()))
+}
+
+/// Forwards a bulk request, but rejects some items with 429 and some requests with 413, and loses some responses.
+async fn flaky_bulk(server: &OpenSearch, random: &Random, body: &str) -> (StatusCode, String) {
+    let (mut lines, mut passed, mut passes) = (body.split_inclusive('\n'), String::new(), Vec::new());
+    while let Some(action) = lines.next() {
+        let document = if action.starts_with(r#"{"delete""#) { "" } else { lines.next().unwrap() };
+        passes.push(random.next_u64() % 8 > 0);
+        passed.extend([action, document].into_iter().filter(|_| passes[passes.len() - 1]));
+    }
+    if passes.len() > 20 {
+        return (StatusCode::PAYLOAD_TOO_LARGE, String::new());
+    }
+    let (_, response) = server.request(Method::POST, "/_bulk", passed).await;
+    let mut results = response["items"].as_array().into_iter().flatten().cloned();
+    let item = |passes| if passes { results.next().unwrap() } else { json!({"index": {"status": 429}}) };
+    let status = if random.next_u64() % 8 > 0 { StatusCode::OK } else { StatusCode::BAD_GATEWAY };
+    (status, json!({"items": Vec::from_iter(passes.into_iter().map(item))}).to_string())
+}
+
+async fn flaky_proxy(server: OpenSearch, random: Random) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let router = axum::Router::new().fallback(move |method: Method, uri: Uri, body: String| async move {
+        if uri.path() == "/_bulk" {
+            return flaky_bulk(&server, &random, &body).await;
+        }
+        let (status, body) = server.request(method, uri.path(), body).await;
+        (status, body.to_string())
+    });
+    tokio::spawn(async { axum::serve(listener, router).await });
+    url
+}
+
+/// Writes, deletes and bad documents, with replays and a recreated topic. Each key ends with its last valid record.
+async fn index_equals_the_topic(seed: u64) {
+    let Some(server) = OpenSearch::get().await else { return };
+    let (random, topic) = (Random::seeded(seed), format!("Copy-{seed}"));
+    let url = flaky_proxy(server.clone(), Random::seeded(!seed)).await;
+    let method = ["insert", "upsert"][seed as usize % 2];
+    let config = [("write.method", method), ("max.retries", "99"), ("retry.backoff.ms", "0"), ("max.in.flight.requests", "2")];
+    let mut expected = BTreeMap::new();
+    for first_offset in [1000, 0] {
+        let (mut batch, mut invalid) = (Vec::new(), Vec::new());
+        for offset in first_offset..first_offset + 60 {
+            let (key, document) = (format!("k\"/{}", random.next_u64() % 12), json!({"n": random.next_u64() as i64}));
+            let value = match random.next_u64() % 8 {
+                0 => {
+                    expected.remove(&key);
+                    Data::NULL
+                }
+                1 => {
+                    invalid.push(offset);
+                    plain(r#"{"n":"text"}"#)
+                }
+                _ => {
+                    expected.insert(key.clone(), document.clone());
+                    typed(r#"{"type":"struct","fields":[{"field":"n","type":"int64"}]}"#, &document.to_string())
+                }
+            };
+            batch.push(record(&topic, offset, Data::schemaless(key), value));
+        }
+        for replayed in [&batch[..], &batch[40..]] {
+            let (host, mut task) = task(&url, &config).await;
+            task.put(replayed).await.unwrap();
+            let mut found = rejected(&host);
+            found.sort_unstable();
+            invalid.retain(|offset| *offset >= replayed[0].origin.offset);
+            assert_eq!((&server.documents(&topic.to_lowercase()).await, &found), (&expected, &invalid), "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn index_equals_the_topic_under_faults() {
+    for seed in 0..2 {
+        index_equals_the_topic(seed).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "more seeds"]
+async fn index_equals_the_topic_for_many_seeds() {
+    for seed in 2..20 {
+        index_equals_the_topic(seed).await;
+    }
+}
+
+#[tokio::test]
+async fn schema_becomes_the_mapping_and_bad_records_are_reported() {
+    let Some(server) = OpenSearch::get().await else { return };
+    let schema = r#"{"type":"struct","fields":[{"field":"small","type":"int8","optional":true,"default":3},
+        {"field":"price","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
+        {"field":"at","type":"int64","name":"org.apache.kafka.connect.data.Timestamp"},
+        {"field":"map","type":"map","keys":{"type":"int32"},"values":{"type":"string"}}]}"#;
+    let valid = typed(schema, r#"{"small":null,"price":12.25,"at":1000,"map":[[1,"a\n😀"]]}"#);
+    let batch = records("typed", [valid, plain(r#"{"small":300}"#), plain("7"), Data::NULL]);
+    let config = [("key.ignore", "true"), ("connection.compression", "true"), ("behavior.on.malformed.documents", "warn")];
+    let (host, mut task) = task(&server.url, &config).await;
+    task.put(&batch).await.unwrap();
+    let expected = json!({"small": null, "price": 12.25, "at": 1000, "map": [{"key": 1, "value": "a\n😀"}]});
+    assert_eq!(json!(server.documents("typed").await), json!({"typed+0+0": expected}));
+    assert_eq!((rejected(&host), host.skipped().len()), (vec![2], 2));
+    let mapping = server.call(Method::GET, "/typed/_mapping", Value::Null).await;
+    let types = ["small", "price", "at"].map(|name| mapping["typed"]["mappings"]["properties"][name]["type"].as_str());
+    assert_eq!(types, ["byte", "double", "date"].map(Some));
+    server.call(Method::PUT, "/typed/_settings", json!({"index.blocks.write": true})).await;
+    assert_eq!(task.put(&batch[..1]).await.unwrap_err().kind, ErrorKind::Failed);
+}
+
+#[tokio::test]
+#[ignore = "more indices"]
+async fn data_streams_aliases_and_version_headers() {
+    let Some(server) = OpenSearch::get().await else { return };
+    server.call(Method::PUT, "/_index_template/logs", json!({"index_patterns": ["logs-*"], "data_stream": {}})).await;
+    server.call(Method::PUT, "/real", json!({"aliases": {"alias": {}}})).await;
+    let versioned = |(offset, version): (i64, i64)| -> SinkRecord {
+        let mut it = record("App", offset, Data::schemaless(1), plain(&format!(r#"{{"n":{version}}}"#)));
+        it.record.headers.push(Header { key: "v".into(), data: Data::schemaless(version) });
+        it
+    };
+    let stream = [("data.stream.type", "LOGS"), ("data.stream.dataset", "web"), ("behavior.on.null.values", "fail")];
+    let alias = [
+        ("external.resource.usage", "ALIAS_INDEX"),
+        ("topic.to.external.resource.mapping", "App:alias"),
+        ("external.version.header", "v"),
+    ];
+    let timed = json!({"n": 5, "@timestamp": 1_704_067_200_000_i64});
+    for (config, index, expected) in [(stream, "logs-web-app", timed), (alias, "real", json!({"n": 5}))] {
+        let (host, mut task) = task(&server.url, &config).await;
+        task.put(&[(0, 5), (1, 4)].map(versioned)).await.unwrap();
+        assert_eq!((json!(server.documents(index).await), host.skipped().len()), (json!({"1": expected}), 1));
+    }
+}
+
+#[tokio::test]
+async fn wrong_password_or_an_incomplete_response_fails_the_task() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = listener.local_addr().unwrap().to_string();
+    let router = axum::Router::new().fallback(|headers: axum::http::HeaderMap, _: String| async move {
+        (if headers["authorization"] == "Basic dTpw" { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, r#"{"items":[]}"#)
+    });
+    tokio::spawn(async { axum::serve(listener, router).await });
+    for (password, part) in [("wrong", "401"), ("p", "lacks the results")] {
+        let (_, mut task) = task(&url, &[("connection.username", "u"), ("connection.password", password)]).await;
+        let error = task.put(&[record("t", 0, Data::schemaless(1), plain("{}"))]).await.unwrap_err();
+        assert!(error.kind == ErrorKind::Failed && error.message.contains(part), "{error}");
+    }
+}
