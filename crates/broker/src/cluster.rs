@@ -23,6 +23,7 @@ pub(crate) struct Cluster(Arc<Published>);
 struct Published {
     image: ArcSwap<ClusterImage>,
     offset: Watched<Offset>,
+    applying: AtomicI64,
     kraft_version: AtomicI16,
     broker_epoch: AtomicI64,
     supported: Vec<FeatureRange>,
@@ -36,6 +37,7 @@ impl Cluster {
         Cluster(Arc::new(Published {
             image: ArcSwap::from_pointee(ClusterImage::new()),
             offset: Watched::new(NO_OFFSET),
+            applying: AtomicI64::new(NO_OFFSET),
             kraft_version: AtomicI16::new(0),
             broker_epoch: AtomicI64::new(-1),
             supported,
@@ -51,6 +53,15 @@ impl Cluster {
     /// The offset of the last published record; -1 until the node has caught up with the metadata log.
     pub(crate) fn published_offset(&self) -> Offset {
         self.0.offset.get()
+    }
+
+    /// The offset of the last record that may have had an effect on this node.
+    pub(crate) fn applying_offset(&self) -> Offset {
+        self.0.applying.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn begin_applying(&self, offset: Offset) {
+        self.0.applying.store(offset, Ordering::Release);
     }
 
     /// Returns when the record at this offset is published.

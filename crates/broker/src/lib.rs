@@ -40,6 +40,7 @@ mod peers;
 mod producer_ids;
 mod publish;
 mod quotas;
+mod remote;
 mod request;
 mod router;
 mod scrub;
@@ -48,6 +49,8 @@ mod share_partitions;
 mod simulation;
 mod tasks;
 mod telemetry;
+mod tier;
+mod topic_client;
 
 pub use format::{DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers};
 pub use format_scram::scram_user;

@@ -33,6 +33,7 @@ use crate::partition::{Partition, Partitions};
 use crate::peers::{BrokerClient, LostBrokers, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::{Connections, Quotas, Throttles};
+use crate::remote::Remote;
 use crate::scrub::Scrubber;
 use crate::share_partitions::SharePartitions;
 use crate::tasks::{self, Watched};
@@ -79,6 +80,8 @@ pub(crate) struct Node {
     pub(crate) lost_brokers: LostBrokers,
     pub(crate) peers: Peers,
     pub(crate) directories: Arc<Directories>,
+    /// The object store, if one is configured.
+    pub(crate) store: Option<store::Store>,
     /// Absent on a node that is only a controller.
     pub(crate) broker: Option<Broker>,
     pub(crate) full_disk_warned_ms: AtomicI64,
@@ -106,6 +109,8 @@ pub(crate) struct Broker {
     pub(crate) coordinators: BrokerClient,
     pub(crate) compaction: Arc<Compaction>,
     pub(crate) scrubber: Arc<Scrubber>,
+    /// Absent without an object store.
+    pub(crate) remote: Option<Arc<Remote>>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) fetch_sessions: FetchSessions,

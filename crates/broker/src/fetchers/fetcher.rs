@@ -279,6 +279,7 @@ impl Fetcher {
                 let result = match ErrorCode::from_code(fetched.error_code) {
                     ErrorCode::None => self.mailbox.write(&key, || self.append(&followed, &fetched)).unwrap_or(Ok(0)),
                     ErrorCode::OffsetOutOfRange => self.move_into_range(&key, &followed).await?.map(|()| 0),
+                    ErrorCode::OffsetMovedToTieredStorage => self.skip_remote(&key, &followed).map(|()| 0),
                     code => Err(PartitionError::Leader(code)),
                 };
                 truncated.extend(followed.0.has_pending_truncation().then(|| followed.0.clone()));
@@ -361,6 +362,14 @@ impl Fetcher {
         }))
     }
 
+    fn skip_remote(&self, key: &Key, (partition, epoch): &Followed) -> Result<(), PartitionError> {
+        let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
+        match self.mailbox.write(key, || tasks::block_in_place(|| partition.skip_remote(*epoch, directory))).transpose()? {
+            Some(false) => Err(PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage)),
+            _ => Ok(()),
+        }
+    }
+
     fn note_result(&mut self, key: Key, (partition, epoch): &Followed, result: Result<(), PartitionError>) {
         let position = partition.position(*epoch);
         let Err(error) = result else { return self.session.set(key, position) };
@@ -371,6 +380,7 @@ impl Fetcher {
                 PartitionError::Leader(ErrorCode::TopicAuthorizationFailed) => {
                     "; this broker's principal needs ClusterAction"
                 }
+                PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage) => "; run `vltava store check` here",
                 _ => "",
             };
             LINE.say(now, |left_out| {

@@ -44,10 +44,12 @@ use crate::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use crate::producer_ids::ProducerIds;
 use crate::publish::{Publisher, ReplicaPublisher};
 use crate::quotas::{Connections, Quotas, Throttles};
+use crate::remote::Remote;
 use crate::scrub::Scrubber;
 use crate::share_partitions::{SharePartitions, ShareParts};
 use crate::tasks::{self, Group, Watched};
 use crate::telemetry::Telemetry;
+use crate::topic_client::TopicClient;
 
 /// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
@@ -67,6 +69,7 @@ pub(crate) fn assemble(
     doors: Arc<[Arc<Door>]>,
     memory: Memory,
     transport: Arc<dyn Transport>,
+    store: Option<store::Store>,
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options, &settings)?;
@@ -102,6 +105,7 @@ pub(crate) fn assemble(
         cluster,
         kraft,
         directories: Arc::new(directories),
+        store,
         broker: None,
         full_disk_warned_ms: AtomicI64::new(NO_TIMESTAMP),
         failed: Arc::new(Watched::new(None)),
@@ -185,6 +189,19 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     };
     let moves = Arc::new(Moves::new(logs.clone(), node.controller.clone(), moves_at_a_time(settings)));
     let throttles = Arc::new(Throttles::new(settings));
+    let client = || TopicClient {
+        node: node.id,
+        clock: clock.clone(),
+        random: node.random.clone(),
+        cluster: cluster.clone(),
+        controller: node.controller.clone(),
+        partitions: partitions.clone(),
+        brokers: brokers(),
+        work: node.memory.work.clone(),
+    };
+    let remote = node.store.clone().map(|store| {
+        Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone())
+    });
     let fetcher_parts = FetcherParts {
         options: FetcherOptions::of(settings),
         clock: clock.clone(),
@@ -219,12 +236,10 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     let share_partitions = SharePartitions::new(ShareParts {
         settings: settings.clone(),
         clock: clock.clone(),
-        random: node.random.clone(),
         cluster: cluster.clone(),
-        controller: node.controller.clone(),
         partitions: partitions.clone(),
         persister: persister.clone(),
-        brokers: brokers(),
+        client: client(),
         work: node.memory.work.clone(),
         background: background.clone(),
     });
@@ -242,6 +257,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         mirrors,
         persister,
         coordinators: brokers(),
+        remote,
         scrubber: Arc::new(Scrubber::new(logs.clone(), brokers(), background.clone())),
         compaction: Arc::new(Compaction::new(logs, moves.clone(), brokers())),
         moves,

@@ -55,6 +55,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     group.spawn(async move { share_state.keep_time().await });
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
+    broker.remote.iter().for_each(crate::tier::start);
     group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));
 }
 

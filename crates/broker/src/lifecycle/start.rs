@@ -147,7 +147,9 @@ impl Server {
         // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
         let endpoint = http::Endpoint::start(metrics_port);
         let probes = endpoint.probes();
-        let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport))?;
+        let store = settings.store().map(|config| store::Store::open(&config)).transpose();
+        let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
+        let assembled = tasks::block_in_place(|| assemble(options, settings, doors, memory, transport, store))?;
         gauges::register(&assembled.node);
         endpoint.attach(&assembled.node, &assembled.background);
         let Some(process) = Process::start(assembled, &addresses, &mut sockets, cancelled).await? else {

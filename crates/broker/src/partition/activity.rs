@@ -21,6 +21,10 @@ pub(crate) struct Activity {
     pub(crate) directories: Notify,
     /// A corrupt segment has been found.
     pub(crate) corruption: Notify,
+    /// A replica has become tiered.
+    pub(crate) tiered: Notify,
+    /// Set on a broker with an object store.
+    pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn super::RemoteReads>>,
 }
 
 /// Raised after a change, and taken before the scan that handles it.

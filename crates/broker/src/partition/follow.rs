@@ -110,7 +110,7 @@ impl Partition {
         })
     }
 
-    fn as_follower(
+    pub(super) fn as_follower(
         &self,
         epoch: LeaderEpoch,
         write: impl FnOnce() -> Result<(), StorageError>,

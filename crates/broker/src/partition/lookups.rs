@@ -49,7 +49,11 @@ impl Partition {
     /// The log start offset and the leader epoch there; −1 if the log does not know it. As in Kafka, the current epoch
     /// counts from its start, even before it has a record.
     pub(crate) fn earliest(&self) -> (Offset, LeaderEpoch) {
-        let offset = self.log_start();
+        self.with_epoch(self.log_start())
+    }
+
+    /// The same for any offset.
+    pub(crate) fn with_epoch(&self, offset: Offset) -> (Offset, LeaderEpoch) {
         let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
         let current = current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))

@@ -22,6 +22,7 @@ mod registry;
 mod replica_fetches;
 mod role;
 mod sync_turns;
+mod tiered;
 mod truncation;
 mod waiters;
 
@@ -31,6 +32,7 @@ pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
 pub(crate) use integrity::Awaited;
 pub(crate) use lease::Lease;
+pub(crate) use lookups::Found;
 pub(crate) use mirror::SourceBatches;
 pub(crate) use produce::{ProduceFrom, QueuedBatch, TopicRules};
 pub(crate) use read::{Isolation, Read, ReadRequest};
@@ -38,6 +40,7 @@ pub(crate) use registry::{Partitions, Topic};
 pub(crate) use replica_fetches::{ChangedSlots, Subscription};
 pub(crate) use role::{Replicas, Term};
 pub(crate) use sync_turns::SyncTurns;
+pub(crate) use tiered::{REMOTE_POSITION, RemoteRead, RemoteReads, TierRules, is_remote, remote_bytes};
 pub(crate) use truncation::PURGED_OFFSET_TAG;
 pub(crate) use waiters::{Precedence, Waiter, Waiters, Watch};
 
@@ -87,6 +90,7 @@ pub(crate) struct Partition {
     damaged: AtomicBool,
     integrity: Mutex<integrity::Integrity>,
     truncations: truncation::Truncations,
+    tier: std::sync::OnceLock<Box<tiered::Tier>>,
 }
 
 impl fmt::Display for Partition {
@@ -128,6 +132,7 @@ impl Partition {
             sync_failed: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             integrity: Mutex::default(),
+            tier: Default::default(),
         }
     }
 

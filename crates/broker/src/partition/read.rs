@@ -59,8 +59,12 @@ impl Partition {
             Isolation::Uncommitted => storage::Isolation::HighWatermark,
             Isolation::Committed => storage::Isolation::LastStable,
         };
-        let read = self.read_log(request.offset, request.max_bytes, request.at_least_one, isolation);
-        let read = read.inspect_err(|error| self.note_damage(error))?;
+        let read = if self.log.is_tiered() {
+            self.read_tiered(request, isolation)?
+        } else {
+            let read = self.read_log(request.offset, request.max_bytes, request.at_least_one, isolation);
+            read.inspect_err(|error| self.note_damage(error))?
+        };
         let committed = request.isolation == Isolation::Committed;
         let end = if committed { read.last_stable_offset } else { read.high_watermark };
         Ok(Read {
@@ -85,6 +89,9 @@ impl Partition {
         let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
         // Checked after the read, so that the offsets are those of this epoch.
         self.check_leader(epoch)?;
+        if read.is_err() && (self.log_start()..self.local_start()).contains(&offset) {
+            return Err(ErrorCode::OffsetMovedToTieredStorage.into());
+        }
         let read = read.inspect_err(|error| self.note_damage(error))?;
         Ok(Read {
             is_cut: read.slice.is_some() && read.next_offset < read.log_end_offset,
@@ -99,7 +106,7 @@ impl Partition {
 
     /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's
     /// other tasks continue on another thread.
-    fn read_log(
+    pub(super) fn read_log(
         &self,
         offset: Offset,
         max_bytes: u32,

@@ -217,6 +217,7 @@ impl ReplicaPublisher {
         match self.directories.open(&name, topic_id, place, config.options.clone()) {
             Ok((log, directory)) => {
                 let partition = Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone());
+                partition.set_tier_rules(config.tier);
                 config.apply_throttles(&partition);
                 partition.set_mirrored(config.mirrored.clone());
                 if is_retry {
@@ -308,6 +309,7 @@ impl ReplicaPublisher {
             for partition in topic.partitions() {
                 partition.set_rules(config.rules.clone());
                 partition.log().update_options(config.options.clone());
+                partition.set_tier_rules(config.tier);
                 config.apply_throttles(&partition);
             }
             self.context.activity.flush_rules.raise();

@@ -10,13 +10,14 @@ use storage::{LogMemory, LogOptions};
 use types::NodeId;
 
 use crate::live_config::{LiveConfig, set_for};
-use crate::partition::{Partition, TopicRules};
+use crate::partition::{Partition, TierRules, TopicRules};
 
 /// A topic's configuration, as logs and partitions need it.
 #[derive(Clone)]
 pub(super) struct TopicConfig {
     pub(super) options: Arc<LogOptions>,
     pub(super) rules: Arc<TopicRules>,
+    pub(super) tier: TierRules,
     allows_unclean_election: bool,
     throttled_as_leader: Throttled,
     throttled_as_follower: Throttled,
@@ -70,6 +71,7 @@ impl TopicConfig {
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
+            tier: TierRules::of(&options, config::RemoteOptions::resolve(&set, |name| layers.value(name))),
             allows_unclean_election: options.unclean_leader_election_enable,
             mirrored: image.read_only_topic(topic),
             throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),

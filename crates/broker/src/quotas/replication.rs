@@ -15,21 +15,25 @@ const UNLIMITED: u64 = i64::MAX as u64;
 const MAX_DELAY: Duration = Duration::from_millis(500);
 const MIN_DELAY: Duration = Duration::from_millis(1);
 
-/// The two replication throttles of a broker.
+/// The throttles of replication and of tiered storage.
 #[derive(Debug)]
 pub(crate) struct Throttles {
     /// `leader.replication.throttled.rate`.
     pub(crate) leader: Throttle,
     /// `follower.replication.throttled.rate`.
     pub(crate) follower: Throttle,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub(crate) remote_copy: Throttle,
+    /// `remote.log.manager.fetch.max.bytes.per.second`.
+    pub(crate) remote_fetch: Throttle,
 }
 
 impl Throttles {
     pub(crate) fn new(settings: &Settings) -> Throttles {
         let seconds = f64::from(settings.get_int("replication.quota.window.size.seconds"));
         let windows = f64::from(settings.get_int("replication.quota.window.num"));
-        let throttles =
-            Throttles { leader: Throttle::new(seconds, windows), follower: Throttle::new(seconds, windows) };
+        let new = || Throttle::new(seconds, windows);
+        let throttles = Throttles { leader: new(), follower: new(), remote_copy: new(), remote_fetch: new() };
         throttles.reconfigure(settings);
         throttles
     }
@@ -38,6 +42,8 @@ impl Throttles {
     pub(crate) fn reconfigure(&self, settings: &Settings) {
         self.leader.set_rate(settings.get_long("leader.replication.throttled.rate").max(0) as u64);
         self.follower.set_rate(settings.get_long("follower.replication.throttled.rate").max(0) as u64);
+        self.remote_copy.set_rate(settings.get_long("remote.log.manager.copy.max.bytes.per.second") as u64);
+        self.remote_fetch.set_rate(settings.get_long("remote.log.manager.fetch.max.bytes.per.second") as u64);
     }
 }
 

@@ -116,7 +116,7 @@ impl Scrubber {
     ) -> Result<(), Unavailable> {
         let mut offset = range.start;
         loop {
-            offset = offset.max(partition.log_start());
+            offset = offset.max(partition.local_start());
             if offset >= range.end {
                 return Ok(());
             }

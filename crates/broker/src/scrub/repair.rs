@@ -73,7 +73,7 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
     let mut unrepaired = None;
     for (base, found_with) in partition.corrupt_segments() {
         let segment = partition.log().segment_range(base);
-        let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.log_start()) else {
+        let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.local_start()) else {
             partition.forget_corruption(base);
             continue;
         };
@@ -111,7 +111,7 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
             Verified::Intact { next_offset, .. } => next_offset,
             Verified::Corrupt { next_offset, .. } => {
-                let range = offset.max(partition.log_start())..next_offset;
+                let range = offset.max(partition.local_start())..next_offset;
                 let Some(records) = fetch(scrubber, partition, range, gaps, max_bytes).await else {
                     return Some(false);
                 };

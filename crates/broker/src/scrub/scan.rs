@@ -76,7 +76,7 @@ pub(super) async fn check(
     range: Range<Offset>,
     gaps: &mut Gaps,
 ) -> Option<(Offset, usize)> {
-    let range = Some(range.start.max(partition.log_start())..range.end).filter(|range| !range.is_empty())?;
+    let range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
     let (reason, next_offset) = match scrubber.read(partition, range.clone(), *gaps).await? {
         Verified::Intact { records, next_offset } => {
             scrubber.counts.scanned_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);

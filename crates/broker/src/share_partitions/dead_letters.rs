@@ -7,18 +7,14 @@ use std::time::Duration;
 use batch::{BatchBuilder, BatchError, BatchView, Codec, Compression, DecompressionLimit, Record, Records};
 use bytes::Bytes;
 use config::TopicOptions;
-use metadata::controller::{CreateTopics, NewTopic};
-use metadata::{Answer, Command, ConfigResource};
+use metadata::ConfigResource;
 use observe::Seldom;
 use shares::partition::DeadLetter;
-use types::{ErrorCode, NodeId, Offset, Str, Uuid};
-use wire::produce_request::{PartitionData, TopicData};
-use wire::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest, create_topics_request};
+use types::{ErrorCode, Offset, Str, Uuid};
 
 use super::{LedPartition, ShareParts, scan, truncation};
-use crate::controller_link::Routed;
 use crate::live_config::{LiveConfig, set_for};
-use crate::partition::{Isolation, Partition, Precedence, ProduceFrom, Unacknowledged};
+use crate::partition::{Isolation, Partition};
 use crate::tasks;
 
 /// The limits of one batch of dead letters. Its first letter may be larger.
@@ -26,7 +22,6 @@ const MAX_LETTERS: usize = 1_000;
 const MAX_BATCH_BYTES: usize = 256 * 1024;
 /// Limits the memory for decoding a record that is copied.
 const MAX_HEADERS: i32 = 500_000;
-const TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -49,6 +44,8 @@ enum DeadLetterError {
     NotEnabled,
     #[error("reading the record failed with {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
     Read(ErrorCode),
+    #[error("the record is being downloaded from the object store")]
+    Downloading,
     #[error("reading the partition's leader epochs failed with {0}; check its leader and its log directory")]
     Epochs(ErrorCode),
     #[error("the record cannot be copied: {0}; errors.deadletterqueue.copy.record.enable=false omits it")]
@@ -61,7 +58,6 @@ enum DeadLetterError {
 struct Target {
     topic_id: Uuid,
     partition: i32,
-    leader: NodeId,
     max_bytes: usize,
 }
 
@@ -77,6 +73,10 @@ impl LedPartition {
             };
             let config = self.state.lock().config.clone();
             let written = Box::pin(self.write_batch(&config.dead_letter_topic, config.copies_records, &due)).await;
+            if matches!(written, Err(DeadLetterError::Downloading)) {
+                tasks::sleep(MIN_BACKOFF).await;
+                continue;
+            }
             self.shares.metrics.count_dead_letters(&self.key.group, written.as_ref().ok().copied());
             match written {
                 Ok(count) => {
@@ -109,19 +109,17 @@ impl LedPartition {
     async fn write_batch(&self, topic: &Str, copies: bool, due: &[DeadLetter]) -> Result<usize, DeadLetterError> {
         let parts = &self.shares.parts;
         if parts.target(topic, self.key.partition)?.is_none() {
-            let created = tasks::timeout(TIMEOUT, parts.create_topic(topic)).await;
-            created.unwrap_or(Err(ErrorCode::RequestTimedOut)).map_err(DeadLetterError::Create)?;
+            let own = |key: &str| parts.settings.explicit(key).map_or(-1, |_| parts.settings.get_int(key));
+            let (partitions, replicas) = (own("num.partitions"), own("default.replication.factor") as i16);
+            parts.client.create_topic(topic, partitions, replicas, &NEW_TOPIC_CONFIGS).await.map_err(DeadLetterError::Create)?;
         }
         let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
         let _permit = self.shares.dead_letter_writes.acquire().await;
         let build = || self.build(due, copies, target.max_bytes);
         // Copying reads the disk and decompresses.
         let (batch, count) = if copies { tasks::block_in_place(|| parts.work.in_turn(build)) } else { build() }?;
-        let produced = match target.leader == parts.settings.node_id() {
-            true => parts.append(&target, &batch).await,
-            false => parts.send(topic, &target, batch).await,
-        };
-        produced.map(|()| count).map_err(DeadLetterError::Produce)
+        let produced = parts.client.produce(target.topic_id, target.partition, batch).await;
+        produced.map(|_| count).map_err(DeadLetterError::Produce)
     }
 
     fn build(&self, due: &[DeadLetter], copies: bool, max_bytes: usize) -> Result<(Bytes, usize), DeadLetterError> {
@@ -183,6 +181,9 @@ impl Originals<'_> {
                 // A new leader's high watermark can lag.
                 return Err(DeadLetterError::Read(ErrorCode::OffsetNotAvailable));
             }
+            if read.slice.is_none() && self.partition.is_remote(offset) {
+                return Err(DeadLetterError::Downloading);
+            }
             let Some(slice) = read.slice else {
                 return scan::check_empty(self.partition, offset..offset + 1)
                     .map(|()| None)
@@ -198,10 +199,6 @@ impl Originals<'_> {
         while records.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < offset)).is_some() {}
         Ok(records.next_if(|it| !it.as_ref().is_ok_and(|it| it.offset > offset)).transpose()?)
     }
-}
-
-fn check(code: ErrorCode) -> Result<(), ErrorCode> {
-    if code.is_none() { Ok(()) } else { Err(code) }
 }
 
 impl ShareParts {
@@ -226,72 +223,6 @@ impl ShareParts {
             return Err(DeadLetterError::NotEnabled);
         }
         let partition = source % topic.partitions.len().max(1) as i32;
-        let leader = topic.partitions.get(&partition).map_or(types::NO_NODE, |it| it.leader);
-        Ok(Some(Target { topic_id: topic.id, partition, leader, max_bytes: options.max_message_bytes as usize }))
-    }
-
-    /// Creates the topic with the broker's own principal, and waits until this broker's metadata has it.
-    async fn create_topic(&self, name: &Str) -> Result<(), ErrorCode> {
-        let configs = NEW_TOPIC_CONFIGS.map(|(key, value)| (Str::from_static(key), Some(Str::from_static(value))));
-        let own = |key: &str| self.settings.explicit(key).map_or(-1, |_| self.settings.get_int(key));
-        let (num_partitions, replication_factor) = (own("num.partitions"), own("default.replication.factor") as i16);
-        let config = |(name, value)| create_topics_request::Config { name, value, ..Default::default() };
-        let topic = create_topics_request::Topic {
-            name: name.clone(),
-            num_partitions,
-            replication_factor,
-            configs: configs.clone().map(config).into(),
-            ..Default::default()
-        };
-        let request =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
-        let code_of = |it: &CreateTopicsResponse| it.topics.first().map(|it| ErrorCode::from_code(it.error_code));
-        let is_not_controller =
-            |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
-        let code = match self.controller.send(&request, is_not_controller).await? {
-            Routed::Response(response) => code_of(&response),
-            Routed::Here => {
-                let (name, assignments, configs) = (name.clone(), Vec::new(), configs.into());
-                let topics = vec![NewTopic { name, num_partitions, replication_factor, assignments, configs }];
-                let seed = u128::from_le_bytes(self.random.next_16());
-                let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, seed });
-                match self.controller.ask_here(command, None).await?.0 {
-                    Answer::CreateTopics(mut results) => results.pop().and_then(|it| it.result.err()).map(|it| it.code),
-                    _ => Some(ErrorCode::UnknownServerError),
-                }
-            }
-        };
-        code.filter(|code| *code != ErrorCode::TopicAlreadyExists).map_or(Ok(()), check)?;
-        self.cluster.wait_for(|image| image.topic(name).is_some()).await;
-        Ok(())
-    }
-
-    async fn append(&self, target: &Target, batch: &Bytes) -> Result<(), ErrorCode> {
-        let topic = self.partitions.topic_by_id(target.topic_id).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let partition = topic.partition(target.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
-        let queued = partition.queue(batch, &from, &self.work, None).map_err(|error| error.code())?;
-        partition.write_queued(&Precedence::default());
-        let appended = queued.written().map_err(|error| error.code())?;
-        topic.counts().messages_in.add(appended.records as u64);
-        topic.counts().bytes_in.add(batch.len() as u64);
-        let needs_disk = partition.log().needs_sync(from.now_ms);
-        let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
-        check(partition.acknowledged(records, tasks::now() + TIMEOUT).await)
-    }
-
-    async fn send(&self, name: &Str, target: &Target, batch: Bytes) -> Result<(), ErrorCode> {
-        let data = PartitionData { index: target.partition, records: Some(batch.into()), ..Default::default() };
-        let topic = TopicData {
-            name: name.clone(),
-            topic_id: target.topic_id,
-            partition_data: vec![data],
-            ..Default::default()
-        };
-        let timeout_ms = TIMEOUT.as_millis() as i32;
-        let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..Default::default() };
-        let response = self.brokers.ask(target.leader, &request).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
-        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        check(result.map_or(ErrorCode::UnknownServerError, |it| ErrorCode::from_code(it.error_code)))
+        Ok(Some(Target { topic_id: topic.id, partition, max_bytes: options.max_message_bytes as usize }))
     }
 }

@@ -269,7 +269,9 @@ impl LedPartition {
         partition.wait_until(tasks::now() + HIGH_WATERMARK_TIMEOUT, is_known).await;
         let latest = partition.high_watermark();
         let Some(since) = since else { return Ok(latest) };
-        let found = tasks::block_in_place(|| partition.offset_for_timestamp(since, &parts.work))?;
+        let found = partition.search(Some(since), &parts.work).await;
+        // Share consumers do not retry a partition after a timeout.
+        let found = found.map_err(|code| if code == ErrorCode::RequestTimedOut { ErrorCode::KafkaStorageError } else { code })?;
         Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
     }
 

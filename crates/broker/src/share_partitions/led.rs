@@ -227,6 +227,9 @@ impl LedPartition {
     /// How much counts toward a fetch's `MinBytes`. It is all of them if waiting would not help.
     pub(crate) fn available_bytes(&self, min_bytes: u32) -> u32 {
         let found = self.deliverable().map(|(state, from)| from.map(|from| (from, state.config.isolation)));
+        if matches!(found, Ok(Some((from, _))) if self.partition.is_remote(from)) {
+            return min_bytes;
+        }
         let read = |(from, isolation)| scan::read(&self.partition, from, min_bytes, true, isolation);
         match found.and_then(|found| found.map(read).transpose()) {
             Ok(None) => 0,

@@ -28,18 +28,17 @@ use std::sync::atomic::AtomicU64;
 use config::Settings;
 use machine::{Now, Share, Total};
 use parking_lot::Mutex;
-use runtime::{Clock, Random};
+use runtime::Clock;
 use shares::coordinator::ShareKey;
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Str};
 
 use crate::cluster::Cluster;
-use crate::controller_link::ControllerLink;
 use crate::coordinator::Persister;
 use crate::memory::Work;
 use crate::partition::{Partition, Partitions};
-use crate::peers::BrokerClient;
 use crate::tasks::Group;
+use crate::topic_client::TopicClient;
 use metrics::ShareMetrics;
 
 /// The memory of a loaded share partition with its task, without its in-flight records.
@@ -51,13 +50,11 @@ const MAX_DEAD_LETTER_WRITES: usize = 16;
 pub(crate) struct ShareParts {
     pub(crate) settings: Arc<Settings>,
     pub(crate) clock: Clock,
-    pub(crate) random: Random,
     pub(crate) cluster: Cluster,
-    pub(crate) controller: Arc<ControllerLink>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) persister: Arc<Persister>,
-    /// Writes dead letters to other brokers.
-    pub(crate) brokers: BrokerClient,
+    /// Writes dead letters.
+    pub(crate) client: TopicClient,
     pub(crate) work: Arc<Work>,
     pub(crate) background: Group,
 }

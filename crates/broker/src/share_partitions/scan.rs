@@ -11,7 +11,7 @@ use storage::{Gaps, Verified};
 use types::{ErrorCode, NO_EPOCH, Offset};
 
 use super::{Delivery, FetchLimits};
-use crate::partition::{Isolation, Partition, Read, ReadError, ReadRequest};
+use crate::partition::{Isolation, Partition, Read, ReadError, ReadRequest, is_remote};
 use crate::tasks;
 
 /// The batches that one fetch looks at in one partition.
@@ -88,7 +88,7 @@ pub(super) fn batches(
 ) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
     let Some(slice) = read.slice else { return Ok(None) };
-    let slice = if is_redelivery { FileSlice { bytes: None, ..slice } } else { slice };
+    let slice = if is_redelivery && !is_remote(&slice) { FileSlice { bytes: None, ..slice } } else { slice };
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
     let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &slice) };
@@ -193,7 +193,9 @@ impl<'s> Headers<'s> {
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
         // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
         let end = header.next_offset();
-        if header.base_offset() > expected.start || (end < expected.end && self.next_base_offset() != Some(end)) {
+        if !is_remote(self.slice)
+            && (header.base_offset() > expected.start || (end < expected.end && self.next_base_offset() != Some(end)))
+        {
             self.verify(&header, expected)?;
         }
         Ok(header)

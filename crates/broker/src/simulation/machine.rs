@@ -40,6 +40,7 @@ pub(super) struct Machine {
     pub(super) owner: Owner,
     executor: Executor,
     network: Network,
+    bucket: store::Simulated,
     settings: Settings,
     seed: u64,
     run: Option<Run>,
@@ -61,12 +62,12 @@ struct Control {
 
 impl Machine {
     /// A machine with a formatted disk, and nothing that runs.
-    pub(super) fn new(id: NodeId, shape: &Shape, clock: Clock, executor: Executor, network: Network) -> Machine {
+    pub(super) fn new(id: NodeId, shape: &Shape, clock: Clock, executor: Executor, network: Network, bucket: store::Simulated) -> Machine {
         let (seed, settings) = (shape.seed ^ (id as u64 - 1) << 48, shape.settings_of(id));
         let simulated = SimulatedDisk::new(seed);
         shape.format_of(id).run(&simulated.disk(), &settings, &clock).expect("an empty disk can be formatted");
         let owner = id as Owner * OWNERS_PER_NODE;
-        Machine { id, clock, simulated, owner, executor, network, settings, seed, run: None }
+        Machine { id, clock, simulated, owner, executor, network, bucket, settings, seed, run: None }
     }
 
     /// Replaces the disk of a machine on which nothing runs with an empty, formatted one.
@@ -105,7 +106,8 @@ impl Machine {
         };
         let (doors, memory) = (ports::doors(&settings, &options.disk)?, Memory::of(&settings));
         let transport = Arc::new(Dialer { network: self.network.clone(), node: self.id });
-        let assembled = assemble(options, settings, doors, memory, transport)?;
+        let store = settings.has_store().then(|| self.bucket.store_for(self.id));
+        let assembled = assemble(options, settings, doors, memory, transport, store)?;
         let run = Run { node: assembled.node.clone(), control: Arc::default() };
         let (ports, control) = (Ports::bind(&self.network, self.owner, &run.node), run.control.clone());
         tasks::spawn(async move {

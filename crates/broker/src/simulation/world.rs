@@ -45,6 +45,8 @@ pub(super) struct World {
     pub(super) shape: Shape,
     pub(super) executor: Executor,
     pub(super) network: Network,
+    /// The object store of the nodes that have `vltava.store.url`.
+    pub(super) bucket: store::Simulated,
     pub(super) history: SharedHistory,
     pub(super) staff: Staff,
     pub(super) random: Random,
@@ -80,7 +82,8 @@ impl World {
         let history = Arc::new(Mutex::new(History::new(clock.clone(), trace::is_on())));
         let network = Network::new(seed, executor.clone(), clock.clone(), history.clone(), shape.brokers.clone());
         network.set_breaks(shape.breaks);
-        let machine = |id| Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone());
+        let bucket = store::Simulated::new(seed, tasks::sleep);
+        let machine = |id| Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone(), bucket.clone());
         let mut world = World {
             machines: shape.nodes().map(machine).collect(),
             invariants: Invariants::new(history.clone(), shape.is_synced),
@@ -96,6 +99,7 @@ impl World {
             changed: BTreeSet::new(),
             executor,
             network,
+            bucket,
             history,
             clock,
         };

@@ -178,7 +178,7 @@ mod tests {
         type Change = fn(&mut Summary);
         let changes: [(&str, Change); 7] = [
             ("start behind the end", |log| log.log_start = 1001),
-            ("start before the first segment", |log| log.segments[0].0 = 4),
+            ("negative start", |log| log.log_start = -1),
             ("negative segment", |log| log.segments[0].0 = -1),
             ("segment behind the end", |log| log.segments[1].0 = 1001),
             ("falling segments", |log| log.segments.push((699, 1))),

@@ -61,6 +61,8 @@ pub struct LocalSegment {
     pub newer_bytes: u64,
     /// The time from which retention counts.
     pub newest_ms: TimestampMs,
+    /// When its file was last written.
+    pub modified_ms: Option<TimestampMs>,
     /// Appends go to it.
     pub is_active: bool,
 }
@@ -120,8 +122,22 @@ impl Log {
             size: state.size_of(index),
             newer_bytes: (index + 1..state.segments.len()).map(|later| state.size_of(later)).sum(),
             newest_ms: segment.newest_ms()?.unwrap_or(0),
+            modified_ms: segment.file()?.modified_ms().map_err(|error| segment.failed("read", error))?,
             is_active: next.is_none(),
         }))
+    }
+
+    /// The bytes of the segments from the one that holds this offset.
+    pub fn size_from(&self, offset: Offset) -> u64 {
+        self.state.peek(|state| (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|it| state.size_of(it)).sum())
+    }
+
+    /// The number and the bytes of the closed ones among them.
+    pub fn closed_from(&self, offset: Offset) -> (u64, u64) {
+        self.state.peek(|state| {
+            let closed = super::writer::closed(state).iter().skip(state.floor(offset).unwrap_or(0));
+            (closed.len() as u64, closed.map(|segment| segment.size()).sum())
+        })
     }
 
     /// Is a compaction or a move between log directories running? No compaction starts on a tiered log.

@@ -10,7 +10,7 @@ use types::{ErrorCode, NO_NODE, Str};
 use wire::Records;
 use wire::fetch_response::{Partition as PartitionResponse, Response};
 
-use super::fetch::{Found, Slices, partition_answer};
+use super::fetch::{Found, MAX_REMOTE_BYTES, Slices, partition_answer};
 use super::read_replica;
 use crate::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, TopicRef};
 use crate::metrics::TopicCounts;
@@ -118,6 +118,7 @@ impl Reader<'_> {
                     let preferred_replica =
                         read_replica::preferred(self.context, &self.rack, &partition, wanted.fetch_offset);
                     let room = self.max_bytes.saturating_sub(pass.bytes as u32).min(wanted.max_bytes.max(0) as u32);
+                    let room = if pass.bytes >= MAX_REMOTE_BYTES && partition.is_remote(wanted.fetch_offset) { 0 } else { room };
                     let request = ReadRequest {
                         offset: wanted.fetch_offset,
                         max_bytes: if preferred_replica.is_some() { 0 } else { room },

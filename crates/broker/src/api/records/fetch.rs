@@ -35,6 +35,8 @@ const COPY_UP_TO: u32 = 16 * 1024;
 /// Nobody waits longer for records, whatever he asks for: the answer is empty then, and the client asks again.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(5 * 60);
 
+/// Remote records are in memory, so a response takes no further ones once it has this many bytes.
+pub(crate) const MAX_REMOTE_BYTES: usize = 4 * 1024 * 1024;
 /// A request may name so many partitions, and twice those that there are: an entry takes many times its bytes in memory.
 const NAMED_PARTITIONS: usize = 100_000;
 /// About what a partition takes while a fetch waits.
@@ -214,6 +216,9 @@ impl Slices {
 
     pub(crate) fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
         let Some(slice) = slice else { return Ok(Records::default()) };
+        if let Some(bytes) = crate::partition::remote_bytes(&slice) {
+            return Ok(Records::Bytes(bytes));
+        }
         if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {
             let copied = slice.read_if_cached().map_err(|error| {
                 tracing::error!(%error, "cannot read a segment");

@@ -8,6 +8,9 @@
 //! Version notes: 4+ leader epochs are checked and told; 5+ OFFSET_NOT_AVAILABLE. A partition that is named twice: INVALID_REQUEST.
 //! Authorization: Describe on each topic, or ClusterAction on the cluster for a follower.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
 use wire::list_offsets_request::Partition as Asked;
@@ -17,6 +20,8 @@ use wire::{ListOffsetsRequest, ListOffsetsResponse};
 use crate::api::once::Seen;
 use crate::partition::{Isolation, Partition};
 use crate::request::Context;
+use crate::tasks;
+use crate::tier::start;
 
 const LATEST: TimestampMs = -1;
 const EARLIEST: TimestampMs = -2;
@@ -28,12 +33,14 @@ const EARLIEST_PENDING_UPLOAD: TimestampMs = -6;
 const CONSUMER: i32 = -1;
 /// Replica id of tools that compare replicas.
 const DEBUGGING: i32 = -2;
+/// How long a request waits for the catalog of remote segments to load.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = if request.isolation_level == 1 { Isolation::Committed } else { Isolation::Uncommitted };
     let is_follower = request.replica_id >= 0 && context.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let mut seen = Seen::default();
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let (mut topics, mut searches) = (Vec::with_capacity(request.topics.len()), Vec::new());
     for topic in request.topics {
         let allowed = is_follower || context.allows(Operation::Describe, Resource::topic(&topic.name));
         let found = context.node.broker().partitions.topic(&topic.name);
@@ -42,25 +49,66 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
         for asked in topic.partitions {
             let number = asked.partition_index;
             let partition = found.as_ref().and_then(|topic| topic.partition(number));
-            let result = if !allowed {
+            let partition = if !allowed {
                 Err(ErrorCode::TopicAuthorizationFailed)
             } else if !seen.insert(number) {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                partition
-                    .ok_or_else(|| context.node.why_unreadable(&topic.name, number))
-                    .and_then(|partition| look_up(&context, &partition, &asked, request.replica_id, isolation))
+                partition.ok_or_else(|| context.node.why_unreadable(&topic.name, number))
             };
-            partitions.push(answer(context.version(), number, result));
+            let is_tiered = partition.as_ref().is_ok_and(|it| it.log().is_tiered());
+            let response = respond(&context, partition, asked, request.replica_id, is_follower, isolation);
+            if is_tiered {
+                searches.push(((topics.len(), partitions.len()), response));
+                partitions.push(Answer::default());
+            } else {
+                partitions.push(response.await);
+            }
         }
         topics.push(Topic { name: topic.name, partitions, ..Topic::default() });
+    }
+    // Searches in the object store run together.
+    let (positions, searches): (Vec<_>, Vec<_>) = searches.into_iter().unzip();
+    let responses = tasks::join_all(searches).await;
+    for ((topic, partition), response) in positions.into_iter().zip(responses) {
+        topics[topic].partitions[partition] = response;
     }
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
+async fn respond(
+    context: &Context,
+    partition: Result<Arc<Partition>, ErrorCode>,
+    asked: Asked,
+    replica_id: i32,
+    is_follower: bool,
+    isolation: Isolation,
+) -> Answer {
+    let with = |result| answer(context.version(), asked.partition_index, result);
+    let partition = match partition {
+        Ok(partition) => partition,
+        Err(code) => return with(Err(code)),
+    };
+    let found = look_up(context, &partition, &asked, replica_id, isolation).await;
+    if found.is_err() || !is_follower || !start::is_requested(&asked.unknown_tags) {
+        return with(found);
+    }
+    match start::respond(context.node.broker().remote.as_deref(), &partition, asked.current_leader_epoch) {
+        Ok(unknown_tags) => Answer { unknown_tags, ..with(found) },
+        Err(code) => with(Err(code)),
+    }
+}
+
+/// The first offset that awaits its upload; `None` if the topic is not tiered.
+async fn tiered_end(context: &Context, partition: &Partition) -> Result<Option<Offset>, ErrorCode> {
+    let Some(remote) = context.node.broker().remote.as_ref().filter(|_| partition.log().is_tiered()) else { return Ok(None) };
+    Box::pin(tasks::timeout(CATALOG_TIMEOUT, remote.catalog.loaded(partition.remote_key()))).await;
+    remote.tiered_end(partition).map(Some).ok_or(ErrorCode::OffsetNotAvailable)
+}
+
 type Found = Option<(Offset, TimestampMs, LeaderEpoch)>;
 
-fn look_up(
+async fn look_up(
     context: &Context,
     partition: &Partition,
     asked: &Asked,
@@ -86,16 +134,19 @@ fn look_up(
     let is_end_known = !is_consumer || partition.knows_high_watermark();
     let end = if is_consumer { partition.readable_end(isolation) } else { partition.log_end() };
     let work = &context.node.memory.work;
+    let at = |(offset, epoch): (Offset, LeaderEpoch)| (offset, NO_TIMESTAMP, epoch);
     let found = match asked.timestamp {
         LATEST if is_end_known => return Ok(Some((end, NO_TIMESTAMP, partition.leader_epoch()))),
-        EARLIEST | EARLIEST_LOCAL => {
-            let (offset, epoch) = partition.earliest();
-            return Ok(Some((offset, NO_TIMESTAMP, epoch)));
+        EARLIEST_LOCAL if partition.log().is_tiered() => return Ok(Some(at(partition.with_epoch(partition.local_start())))),
+        EARLIEST | EARLIEST_LOCAL => return Ok(Some(at(partition.earliest()))),
+        LATEST_TIERED => {
+            let end = tiered_end(context, partition).await?.filter(|&end| end > partition.log_start());
+            return Ok(end.map(|end| at(partition.with_epoch(end - 1))));
         }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
+        EARLIEST_PENDING_UPLOAD => return Ok(tiered_end(context, partition).await?.map(|end| at(partition.with_epoch(end)))),
         LATEST => None,
-        MAX_TIMESTAMP => partition.newest_timestamp(work)?,
-        timestamp => partition.offset_for_timestamp(timestamp, work)?,
+        MAX_TIMESTAMP => partition.search(None, work).await?,
+        timestamp => partition.search(Some(timestamp), work).await?,
     };
     match found.filter(|&(offset, ..)| offset < end) {
         None if !is_end_known && context.version() >= 5 => Err(ErrorCode::OffsetNotAvailable),

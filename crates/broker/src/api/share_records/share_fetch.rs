@@ -19,7 +19,7 @@ use wire::{Records, ShareFetchRequest, ShareFetchResponse};
 
 use super::access::{self, Failure, LeaderHints};
 use super::acknowledgements::{self, Applied, Batches};
-use crate::api::records::fetch::{LONGEST_WAIT, Slices};
+use crate::api::records::fetch::{LONGEST_WAIT, MAX_REMOTE_BYTES, Slices};
 use crate::partition::Waiter;
 use crate::quotas::client;
 use crate::request::{Context, Outcome};
@@ -212,6 +212,9 @@ impl Fetch {
                 }
                 Ok(Fetched::Records(delivery)) => {
                     limits.max_records -= delivery.acquired.iter().map(|it| it.end - it.first).sum::<i64>();
+                    if crate::partition::is_remote(&delivery.slice) {
+                        limits.max_bytes = limits.max_bytes.min(MAX_REMOTE_BYTES as u32);
+                    }
                     limits.max_bytes = limits.max_bytes.saturating_sub(delivery.slice.length);
                     limits.at_least_one = false;
                     Ok(Some(delivery))

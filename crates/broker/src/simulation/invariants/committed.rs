@@ -37,7 +37,7 @@ impl Committed {
     pub(super) fn compare(&mut self, log: &Log, range: Range<Offset>, epoch: LeaderEpoch) -> Result<(), String> {
         // Compaction removes batches, and records from batches.
         let is_compacted = log.options().compact;
-        let mut offset = range.start.max(log.log_start_offset());
+        let mut offset = range.start.max(log.local_start_offset());
         if offset > self.end {
             self.unseen_end = offset;
         }
