@@ -94,6 +94,25 @@ document.addEventListener("DOMContentLoaded", () => {
     update();
   }
 
+  // The chosen files go into the form as text. Files past the limit are not read.
+  function upload(input) {
+    let texts = [];
+    input.addEventListener("change", async () => {
+      const [files, error, button] = [[...input.files], input.nextElementSibling, input.form.querySelector("button")];
+      const limit = Number(input.dataset.upload);
+      button.disabled = error.hidden = true;
+      try {
+        if (files.reduce((sum, file) => sum + file.size, 0) > limit) throw new Error(`The upload is larger than ${limit / 1024} KiB.`);
+        texts = await Promise.all(files.map(async (file) => [`file:${file.name}`, await file.text()]));
+      } catch ({ message }) {
+        [texts, input.value, error.textContent, error.hidden] = [[], "", message, false];
+      }
+      button.disabled = false;
+    });
+    input.form.addEventListener("formdata", ({ formData }) => texts.forEach((field) => formData.append(...field)));
+  }
+
+  document.querySelectorAll("[data-upload]").forEach(upload);
   // Empty fields stay out of the URL.
   document.querySelector("form[data-compact]")?.addEventListener("formdata", ({ formData }) => {
     for (const [name, value] of [...formData]) if (!value) formData.delete(name);

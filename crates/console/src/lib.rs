@@ -27,13 +27,15 @@
 //! | Which keys are there? | `config.rs` |
 //! | What is checked before a handler runs? | `router.rs` |
 //! | What can a handler use? | `context.rs`; Connect and the registry in `services.rs` |
-//! | How does a user log in, and when does a session end? | `login.rs`, `attempts.rs`, `credentials.rs`, `session.rs` |
+//! | How does a user log in, and when does a session end? | `login.rs`, `attempts.rs`, `credentials.rs`, `session.rs`, `oidc/` |
+//! | What is logged about a change? | `audit.rs` |
 //! | How is a page or an error rendered? | `layout.rs`, `error.rs` |
 //! | Forms, lists, links, numbers and graphs | `form.rs`, `listing.rs`, `url.rs`, `fmt.rs`, `chart.rs` |
 
 mod frame;
 mod sections;
 
+mod brokers;
 mod clients;
 mod connect;
 mod findings;

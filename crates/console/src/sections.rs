@@ -53,6 +53,13 @@ pub(crate) const SECTIONS: &[Section] = &[
     },
     Section {
         group: "Cluster",
+        name: "Brokers",
+        link: "brokers",
+        icon: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01",
+        routes: crate::brokers::routes,
+    },
+    Section {
+        group: "Cluster",
         name: "Clients",
         link: "clients",
         icon: "M4 5h16v11H4zM8 20h8M12 16v4",

@@ -13,12 +13,13 @@ impl GroupCoordinator {
 
     /// Whether a group has offsets in a topic, or a member that subscribes to it.
     pub fn reads_topic(&self, soft: &Soft, group_id: &Str, topic: &Str) -> bool {
-        let living = || soft.groups.get(group_id.as_str()).filter(|it| it.protocol_type.as_deref() == Some(CONSUMER));
+        // A classic group whose subscriptions are not known yet claims every name, also the empty one.
+        let (living, no_topic) = (soft.groups.get(group_id.as_str()), Str::default());
         let shared = || self.shares.get(group_id).and_then(|it| it.initialized().get(&soft.topics.topic(topic)?.id));
         self.offsets.group(group_id).is_some_and(|topics| topics.get(topic.as_str()).is_some())
             || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.streams.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || living().is_some_and(|group| !group.read_among(std::iter::once(topic)).is_empty())
+            || living.is_some_and(|it| it.state() != GroupState::Empty && it.read_among([topic, &no_topic].into_iter()).len() == 1)
             || shared().is_some()
     }
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-pub(super) use health::finding::{Finding, Severity, some_of};
+pub(super) use health::finding::{Finding, Severity, named, some_of};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;

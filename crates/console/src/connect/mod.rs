@@ -6,6 +6,7 @@ mod edit;
 mod fields;
 mod secrets;
 mod status;
+mod topics;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 pub(crate) use self::config_topic::RecordMasker;
+pub(crate) use self::status::list;
 use crate::frame::{Connect, Context, Error, Route, url};
 
 const CLASS_KEY: &str = "connector.class";
@@ -23,7 +25,7 @@ type Config = BTreeMap<String, String>;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/connect", status::list),
+        Route::get("/connect", list),
         Route::get("/create-connector", edit::show_new),
         Route::change("/create-connector", edit::create),
         Route::get("/connect/{connector}", status::show),

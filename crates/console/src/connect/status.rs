@@ -100,6 +100,23 @@ impl Connector {
         self.jobs().any(|job| job.state == FAILED)
     }
 
+    /// A running connector has the state of its tasks.
+    fn label(&self) -> String {
+        match self.tasks_in(FAILED) {
+            _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => self.instance.label(),
+            failed if failed == self.tasks.len() => "failed".to_owned(),
+            _ => "degraded".to_owned(),
+        }
+    }
+
+    fn tone(&self) -> &'static str {
+        match self.label().as_str() {
+            "failed" => "bad",
+            "degraded" => "warn",
+            _ => self.instance.tone(),
+        }
+    }
+
     fn first_error(&self) -> Option<String> {
         let trace = self.jobs().find_map(|job| job.trace.as_deref())?;
         Some(trace.lines().next()?.chars().take(ERROR_CHARS).collect())
@@ -109,27 +126,36 @@ impl Connector {
 #[derive(Serialize, Template)]
 #[template(path = "connect/list.html")]
 struct List {
+    /// The topic whose connectors these are.
+    topic: Option<String>,
+    #[serde(skip)]
+    clusters: Vec<(String, String, bool)>,
     is_configured: bool,
     connectors: Vec<Connector>,
     listing: Listing,
 }
 
-pub(super) async fn list(context: Context) -> Outcome {
+pub(crate) async fn list(context: Context) -> Outcome {
+    let (topic, clusters) = (crate::topics::scope(&context).await?, context.connect_clusters());
     let mut listing = Listing::new(&context, "name");
     let Some(worker) = context.connect()? else {
-        return context.page("Connect", &List { is_configured: false, connectors: Vec::new(), listing });
+        return context.page("Connect", &List { topic, clusters, is_configured: false, connectors: Vec::new(), listing });
     };
     let all = worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None).await?;
     let connector =
         |(name, it): (&String, &Value)| Connector::of(name, &it["status"], &config_of(&it["info"]["config"]));
     let mut connectors: Vec<Connector> = all.as_object().into_iter().flatten().map(connector).collect();
     connectors.retain(|it| listing.matches(&format!("{} {}", it.name, it.plugin())));
+    if let Some(topic) = &topic {
+        let users = super::topics::users(&context, &worker, &all, topic).await;
+        connectors.retain(|it| users.contains(&it.name));
+    }
     connectors.sort_by(|a, b| a.name.cmp(&b.name));
     if listing.sort == "state" {
         connectors.sort_by_cached_key(|it| (!it.has_failed(), it.instance.state.clone()));
     }
     let connectors = listing.page_of(connectors);
-    context.page("Connect", &List { is_configured: true, connectors, listing })
+    context.page("Connect", &List { topic, clusters, is_configured: true, connectors, listing })
 }
 
 #[derive(Serialize, Template)]
@@ -154,7 +180,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(name, &Detail { connector, topics, config })
 }
 
-async fn part(worker: &Connect, connector: &str, part: &str) -> Result<Value, Error> {
+pub(super) async fn part(worker: &Connect, connector: &str, part: &str) -> Result<Value, Error> {
     worker.call(Method::GET, &["connectors", connector, part], "", None).await
 }
 

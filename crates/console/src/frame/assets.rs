@@ -17,6 +17,8 @@ const STYLE: &str = concat!(
 const SCRIPT: &str = concat!(
     include_str!("../../assets/console.js"),
     include_str!("../../assets/records.js"),
+    include_str!("../../assets/json.js"),
+    include_str!("../../assets/time.js"),
 );
 
 const ICON: &str = include_str!("../../assets/icon.svg");

@@ -60,9 +60,9 @@ impl Chart {
         [self.top(), self.top() / 2.0, 0.0].map(self.unit)
     }
 
-    fn time_labels(&self) -> [String; 3] {
+    fn label_times(&self) -> [i64; 3] {
         let span = self.step_ms * self.len().saturating_sub(1) as i64;
-        [0, span / 2, span].map(|offset| fmt::clock(self.start_ms + offset))
+        [0, span / 2, span].map(|offset| self.start_ms + offset)
     }
 
     fn shape(&self, series: &Series) -> Shape {

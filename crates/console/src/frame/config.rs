@@ -6,10 +6,15 @@ use security::sasl::Mechanism;
 use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};
 use vltava_http::{ConfigError, Properties, ServerConfig};
 
+use super::oidc;
+use crate::records::MaskingRules;
+
 const DEFAULT_LISTENER: &str = "http://localhost:9080";
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
+/// The default topics of the Schema Registry and Connect.
+const SERVICE_TOPICS: [&str; 4] = ["_schemas", "connect-configs", "connect-offsets", "connect-status"];
 
 /// The keys that neither the Kafka client nor TLS reads.
 const KEYS: &[&str] = &[
@@ -19,6 +24,7 @@ const KEYS: &[&str] = &[
     "http.idle.timeout.ms",
     "http.max.connections",
     "http.max.request.bytes",
+    "internal.topics",
     "listeners",
     "page.timeout.ms",
     "path.prefix",
@@ -45,6 +51,14 @@ pub struct ConsoleConfig {
     pub(crate) registry_url: Option<String>,
     /// The `ssl.truststore.*` keys, for Connect and the registry. A certificate would be an identity of the console.
     pub(crate) trust: Properties,
+    /// The names and URLs of further Connect clusters.
+    pub(crate) connect_clusters: Vec<(String, String)>,
+    /// The names and URLs of the consoles of other Kafka clusters.
+    pub(super) clusters: Vec<(String, String)>,
+    /// The topics that count as internal, besides Kafka's own.
+    pub(crate) service_topics: Vec<String>,
+    pub(crate) masking: MaskingRules,
+    pub(super) oidc: Option<oidc::Settings>,
 }
 
 /// How users authenticate.
@@ -91,12 +105,21 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         connect_url: service_url(keys, "connect.url")?,
         registry_url: service_url(keys, "registry.url")?,
         trust: keys.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
+        connect_clusters: named_urls(keys, "connect.")?,
+        clusters: named_urls(keys, "cluster.")?,
+        service_topics: SERVICE_TOPICS.into_iter().chain(list(keys, "internal.topics")).map(str::to_owned).collect(),
+        masking: MaskingRules::read(keys)?,
+        oidc: oidc::Settings::read(keys)?,
     };
+    if config.oidc.is_some() && !matches!(&config.login, Login::Sasl(all) if all.contains(&Mechanism::OAuthBearer)) {
+        return Err(ConfigError("`oidc.issuer.url` needs a broker listener with the SASL mechanism OAUTHBEARER".into()));
+    }
     Ok((config, keys.keys().filter_map(|key| warning(key)).collect()))
 }
 
 fn warning(key: &str) -> Option<String> {
-    if KEYS.contains(&key) || key.starts_with("ssl.") || key.starts_with("listeners.https.") {
+    let is_named = ["connect.", "cluster."].iter().any(|prefix| name_in(key, prefix).is_some());
+    if is_named || key.starts_with("masking.") || oidc::is_key(key) || KEYS.contains(&key) || key.starts_with("ssl.") || key.starts_with("listeners.https.") {
         None
     } else if key.starts_with("sasl.") {
         Some(format!("`{key}` has no effect: the console connects with the credentials of its users"))
@@ -148,6 +171,25 @@ fn prefix(text: &str) -> Result<String, ConfigError> {
     }
 }
 
+/// The name in a key of the form `PREFIX.NAME.url`.
+fn name_in<'a>(key: &'a str, prefix: &str) -> Option<&'a str> {
+    let name = key.strip_prefix(prefix)?.strip_suffix(".url")?;
+    (!name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))).then_some(name)
+}
+
+fn named_urls(keys: &Properties, prefix: &str) -> Result<Vec<(String, String)>, ConfigError> {
+    let mut urls = Vec::new();
+    for (key, name) in keys.keys().filter_map(|key| Some((key, name_in(key, prefix)?))) {
+        urls.extend(service_url(keys, key)?.map(|url| (name.to_owned(), url)));
+    }
+    Ok(urls)
+}
+
+/// The items of a value with commas.
+pub(crate) fn list<'a>(keys: &'a Properties, key: &str) -> Vec<&'a str> {
+    get(keys, key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+}
+
 fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigError> {
     let Some(text) = get(keys, key) else { return Ok(None) };
     let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
@@ -166,11 +208,11 @@ fn duration(keys: &Properties, key: &str) -> Result<Option<Duration>, ConfigErro
     }
 }
 
-fn get<'a>(keys: &'a Properties, key: &str) -> Option<&'a str> {
+pub(super) fn get<'a>(keys: &'a Properties, key: &str) -> Option<&'a str> {
     keys.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
+pub(crate) fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
     ConfigError(format!("`{key}` cannot be `{value}`: expected {expected}"))
 }
 

@@ -19,7 +19,7 @@ use vltava_client::{Admin, ClientConfig};
 use vltava_http::{Body, json_response};
 
 use super::config::ConsoleConfig;
-use super::request::Visit;
+use super::request::{CONNECT_SCOPE, Visit};
 use super::session::Session;
 use super::{Connect, Error, Form, Link, Outcome, layout, services};
 
@@ -87,6 +87,25 @@ impl Context {
         self.session.user.as_deref()
     }
 
+    /// The principal that the brokers see, such as `User:alice`. `None` if they have not reported that of a token.
+    pub(crate) fn principal(&self) -> Option<&str> {
+        self.session.principal.as_deref()
+    }
+
+    /// For each Connect cluster, its name, the path of its list, and whether this request uses it.
+    pub(crate) fn connect_clusters(&self) -> Vec<(String, String, bool)> {
+        let config = self.config();
+        let default = config.connect_url.iter().map(|_| ("Default".to_owned(), config.prefix.clone()));
+        let named = config.connect_clusters.iter().map(|(name, _)| (name.clone(), format!("{}{CONNECT_SCOPE}{name}", config.prefix)));
+        let all = default.chain(named).filter(|_| !config.connect_clusters.is_empty());
+        all.map(|(name, root)| (name, format!("{root}/connect"), root == self.visit.root)).collect()
+    }
+
+    /// Is cancelled when the console stops.
+    pub(crate) fn stopped(&self) -> CancellationToken {
+        self.visit.shared.sessions.closed.child_token()
+    }
+
     /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
     pub(crate) fn admin(&self) -> Admin {
         let timeout = self.config().timeout;
@@ -100,7 +119,7 @@ impl Context {
 
     /// Connect's REST API with the user's credentials. `None` if no worker is configured.
     pub(crate) fn connect(&self) -> Result<Option<Connect>, Error> {
-        Connect::of(&self.visit.shared, &self.session)
+        Connect::of(&self.visit, &self.session)
     }
 
     /// The session's client of the Schema Registry. `None` if no registry is configured.

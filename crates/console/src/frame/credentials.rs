@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use vltava_client::raw::RawDialer;
-use vltava_client::{ClientConfig, ConnectFailure};
+use vltava_client::{Admin, AdminConfig, ClientConfig, ConnectFailure, DescribeActivityRequest};
+use wire::activity_tags::{self, PRINCIPAL};
 
 use super::Error;
 
@@ -32,6 +33,21 @@ pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
             Err(_) => return "no broker could verify the credentials",
         }
     }
+}
+
+/// The principal that the brokers derive from a token. Apache Kafka does not report it.
+pub(super) async fn principal(client: &ClientConfig) -> Option<String> {
+    let admin = Admin::new(AdminConfig::new(client.clone())).ok()?.within(BROKER_TIMEOUT);
+    let mut request = DescribeActivityRequest::default();
+    request.unknown_tags.push(PRINCIPAL, Default::default());
+    for node in admin.nodes().await.ok()? {
+        if let Some(Ok(response)) = admin.describe_activity(&[node.id], &request).await.remove(&node.id)
+            && let Some(principal) = activity_tags::text(&response.unknown_tags, PRINCIPAL)
+        {
+            return Some(principal.to_owned());
+        }
+    }
+    None
 }
 
 pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {

@@ -105,6 +105,11 @@ pub(crate) fn ago(millis: impl Number) -> String {
     })
 }
 
+/// A message in pieces. Every second one was between backticks.
+pub(crate) fn pieces(text: impl AsRef<str>) -> Vec<String> {
+    text.as_ref().split('`').map(str::to_owned).collect()
+}
+
 fn timestamp(millis: Option<f64>, pattern: &str) -> String {
     let time = millis.filter(|it| *it >= 0.0).and_then(|it| jiff::Timestamp::from_millisecond(it as i64).ok());
     time.map_or_else(|| UNKNOWN.to_owned(), |time| time.strftime(pattern).to_string())

@@ -34,6 +34,12 @@ impl Form {
         self
     }
 
+    /// Replaces a field's value.
+    pub(crate) fn set(&mut self, field: &str, value: impl Display) {
+        self.values.retain(|(key, _)| key != field);
+        self.values.push((field.to_owned(), value.to_string()));
+    }
+
     /// A field exactly as it was typed. Empty if it is absent.
     pub(crate) fn raw(&self, field: &str) -> &str {
         self.values.iter().find(|(key, _)| key == field).map_or("", |(_, value)| value)

@@ -27,7 +27,7 @@ pub(super) struct Head {
 
 impl Head {
     pub(super) fn new(visit: &Visit, title: &str) -> Head {
-        Head { title: title.to_owned(), prefix: visit.shared.config.prefix.clone(), assets: assets::directory() }
+        Head { title: title.to_owned(), prefix: visit.root.clone(), assets: assets::directory() }
     }
 }
 
@@ -36,6 +36,7 @@ impl Head {
 struct Layout<'a> {
     head: Head,
     sections: &'static [Section],
+    clusters: &'a [(String, String)],
     current: &'a str,
     link: &'a Link,
     /// The script cannot repeat a POST request.
@@ -71,6 +72,7 @@ pub(super) fn page(
     let layout = Layout {
         head: Head::new(visit, title),
         sections: SECTIONS,
+        clusters: &visit.shared.config.clusters,
         current: visit.section,
         link: &visit.link,
         refreshes: visit.is_get,

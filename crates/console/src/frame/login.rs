@@ -12,7 +12,7 @@ use security::sasl::Mechanism;
 use vltava_client::ClientConfig;
 
 use super::config::Login;
-use super::credentials::is_accepted;
+use super::credentials::{is_accepted, principal};
 use super::layout::{self, Head};
 use super::request::{SESSION_COOKIE, Visit};
 use super::session::{MAX_LIFETIME, Session, User};
@@ -27,6 +27,7 @@ struct LoginPage {
     head: Head,
     takes_password: bool,
     takes_token: bool,
+    sign_on: Option<Link>,
     form: Form,
 }
 
@@ -61,6 +62,16 @@ pub(super) async fn submit(visit: &Visit, mut form: Form) -> Outcome {
     }
 }
 
+/// Shows why a single sign-on has failed.
+pub(super) fn failed(visit: &Visit, error: Error) -> Outcome {
+    if visit.shared.config.oidc.is_none() {
+        return Err(error);
+    }
+    let mut form = Form::default();
+    form.fail(error.message);
+    render(visit, error.status, form)
+}
+
 pub(super) fn log_out(visit: &Visit, session: Option<&Session>) -> Response {
     session.inspect(|session| session.ended.cancel());
     let mut response = visit.redirect("login");
@@ -77,6 +88,7 @@ fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
         head: Head::new(visit, "Log in"),
         takes_password: mechanisms.iter().any(|it| *it != Mechanism::OAuthBearer),
         takes_token: mechanisms.contains(&Mechanism::OAuthBearer),
+        sign_on: visit.shared.config.oidc.as_ref().map(|_| Link::to("login/oidc").with("next", form.get("next"))),
         form,
     };
     Ok((status, Html(page.render()?)).into_response())
@@ -100,14 +112,33 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
         return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
     }
     for user in candidates {
-        if is_accepted(&user.client).await? {
+        if let Some(user) = verify(user).await? {
             shared.attempts.succeed(visit.address, &name);
-            tracing::info!(user = ?name, client = %visit.address, "a user logged in to the console");
-            return shared.sessions.open(user);
+            tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
+            return shared.sessions.open(user, None);
         }
     }
     tracing::info!(user = ?name, client = %visit.address, "a login to the console failed");
     Err(rejected())
+}
+
+/// Returns the user with the principal, unless the cluster rejects the credentials.
+pub(super) async fn verify(mut user: User) -> Result<Option<User>, Error> {
+    if !is_accepted(&user.client).await? {
+        return Ok(None);
+    }
+    if user.principal.is_none()
+        && let Some(principal) = principal(&user.client).await
+    {
+        user.name = principal.strip_prefix("User:").unwrap_or(&principal).to_owned();
+        user.principal = Some(principal);
+    }
+    Ok(Some(user))
+}
+
+/// The claims of a JWT, without any check.
+pub(super) fn claims(token: &str) -> Option<serde_json::Value> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
 }
 
 /// One candidate for each mechanism, because a user need not know which one holds the password.
@@ -117,20 +148,20 @@ fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, pa
         client.sasl_mechanism = mechanism.name().to_owned();
         (client.sasl_username, client.sasl_password) = (Some(name.to_owned()), Some(password.into()));
         let credentials = Credentials::Basic { user: name.to_owned(), password: password.to_owned() };
-        User { name: name.to_owned(), client, credentials, lifetime: MAX_LIFETIME }
+        User { name: name.to_owned(), principal: Some(format!("User:{name}")), client, credentials, lifetime: MAX_LIFETIME }
     };
     mechanisms.iter().filter(|it| **it != Mechanism::OAuthBearer).map(candidate).collect()
 }
 
 /// The session ends when the token expires. Its subject is only a label: the broker derives the principal.
-fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Option<User> {
+pub(super) fn with_token(client: &ClientConfig, token: &str, now_ms: i64) -> Option<User> {
     let left_ms = u64::try_from(security::jwt::expires_at_ms(token).ok()?.saturating_sub(now_ms)).ok()?;
-    let claims: serde_json::Value =
-        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+    let claims = claims(token)?;
     let mut client = client.clone();
     (client.sasl_mechanism, client.sasl_token) = (Mechanism::OAuthBearer.name().to_owned(), Some(token.into()));
     Some(User {
         name: claims["sub"].as_str().unwrap_or("token").chars().take(MAX_USER_BYTES).collect(),
+        principal: None,
         client,
         credentials: Credentials::Bearer(token.to_owned()),
         lifetime: MAX_LIFETIME.min(Duration::from_millis(left_ms)),

@@ -2,6 +2,7 @@
 
 mod assets;
 mod attempts;
+mod audit;
 pub(crate) mod chart;
 pub(crate) mod config;
 mod context;
@@ -12,6 +13,7 @@ mod form;
 mod layout;
 mod listing;
 mod login;
+mod oidc;
 mod request;
 pub(crate) mod router;
 mod services;

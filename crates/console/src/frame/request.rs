@@ -11,7 +11,11 @@ use super::Link;
 use super::router::Shared;
 
 pub(super) const SESSION_COOKIE: &str = "session";
+/// The only cookie that the browser also sends when it returns from another site.
+pub(super) const SIGN_ON_COOKIE: &str = "sign-on";
 pub(super) const FLASH_COOKIE: &str = "flash";
+/// Every page is also served below this path and the name of a further Connect cluster, and then uses that cluster.
+pub(super) const CONNECT_SCOPE: &str = "/connect-clusters/";
 
 /// The head of a request.
 #[derive(Clone)]
@@ -19,6 +23,9 @@ pub(super) struct Visit {
     pub(super) shared: Arc<Shared>,
     /// The requested URL, relative to the console's root.
     pub(super) link: Link,
+    /// The path that links are relative to, without a final slash.
+    pub(super) root: String,
+    pub(super) connect_url: Option<String>,
     pub(super) is_get: bool,
     pub(super) address: IpAddr,
     /// The name of the navigation's current entry.
@@ -29,8 +36,14 @@ pub(super) struct Visit {
 impl Visit {
     pub(super) fn new(shared: Arc<Shared>, section: &'static str, parts: &Parts) -> Visit {
         let path = parts.uri.path();
-        let path = path.strip_prefix(&shared.config.prefix).unwrap_or(path).trim_start_matches('/');
+        let config = &shared.config;
+        let mut scopes = config.connect_clusters.iter().map(|(name, url)| (format!("{}{CONNECT_SCOPE}{name}", config.prefix), Some(url.clone())));
+        let scope = scopes.find(|(root, _)| path.strip_prefix(root.as_str()).is_some_and(|rest| rest.starts_with('/')));
+        let (root, connect_url) = scope.unwrap_or_else(|| (config.prefix.clone(), config.connect_url.clone()));
+        let path = path.strip_prefix(&root).unwrap_or(path).trim_start_matches('/');
         Visit {
+            root,
+            connect_url,
             link: Link::parse(path, parts.uri.query().unwrap_or_default()),
             is_get: matches!(parts.method, Method::GET | Method::HEAD),
             address: vltava_http::client_address(&parts.extensions).unwrap_or(IpAddr::from([0; 4])),
@@ -66,15 +79,18 @@ impl Visit {
     /// Sets a cookie until the browser closes. An empty value removes it.
     pub(super) fn set_cookie(&self, response: &mut Response, name: &str, value: &str) {
         // Behind a proxy that ends TLS, only the browser's `Origin` shows that the page uses HTTPS.
-        let is_secure = self.shared.is_https || self.header("origin").starts_with("https:");
+        let is_secure = self.shared.is_https || self.header("origin").starts_with("https:") || self.shared.config.oidc.as_ref().is_some_and(|it| it.is_https());
         let cookie = format!(
-            "{}={value}; Path={}/; HttpOnly; SameSite=Strict{}{}",
+            "{}={value}; Path={}/; HttpOnly; SameSite={}{}{}",
             self.cookie_name(name),
             self.shared.config.prefix,
+            if name == SIGN_ON_COOKIE { "Lax" } else { "Strict" },
             if is_secure { "; Secure" } else { "" },
             if value.is_empty() { "; Max-Age=0" } else { "" },
         );
-        response.headers_mut().extend(HeaderValue::try_from(cookie).map(|cookie| (header::SET_COOKIE, cookie)));
+        if let Ok(cookie) = HeaderValue::try_from(cookie) {
+            response.headers_mut().append(header::SET_COOKIE, cookie);
+        }
     }
 
     /// Browsers share cookies between the ports of a host, so the name has the port that the browser uses.
@@ -85,9 +101,13 @@ impl Visit {
 
     /// Sends the browser to a page of the console. Any other target leads to the first page.
     pub(super) fn redirect(&self, link: &str) -> Response {
+        (StatusCode::SEE_OTHER, [(header::LOCATION, self.location(link))]).into_response()
+    }
+
+    /// The absolute path of such a page.
+    pub(super) fn location(&self, link: &str) -> String {
         let link = link.trim_start_matches("./");
         let is_inside = !link.starts_with('/') && link.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
-        let location = format!("{}/{}", self.shared.config.prefix, if is_inside { link } else { "" });
-        (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response()
+        format!("{}/{}", self.root, if is_inside { link } else { "" })
     }
 }

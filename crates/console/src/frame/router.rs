@@ -14,9 +14,9 @@ use vltava_http::{Body, Listener};
 
 use super::attempts::Attempts;
 use super::config::{ConsoleConfig, Login};
-use super::request::{SESSION_COOKIE, Visit};
+use super::request::{CONNECT_SCOPE, SESSION_COOKIE, Visit};
 use super::session::{Session, Sessions, State};
-use super::{Context, Error, Form, Outcome, assets, layout, login, url};
+use super::{Context, Error, Form, Outcome, assets, audit, fmt, layout, login, oidc, url};
 use crate::sections::SECTIONS;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -63,18 +63,25 @@ pub enum RouteKind {
 type Handler = Arc<dyn Fn(Context) -> BoxFuture<'static, Outcome> + Send + Sync>;
 
 /// A path in axum's syntax, such as `/topics/{topic}`, and its handler.
+#[derive(Clone)]
 pub(crate) struct Route {
     kind: RouteKind,
     path: &'static str,
     handler: Handler,
+    max_upload_bytes: Option<usize>,
 }
 
 impl Route {
+    /// Rejects a request for a larger upload before its body is read. The handler checks the exact size.
+    pub(crate) fn with_upload_limit(self, bytes: usize) -> Route {
+        Route { max_upload_bytes: Some(bytes), ..self }
+    }
+
     pub(crate) fn get<F: Future<Output = Outcome> + Send + 'static>(
         path: &'static str,
         run: fn(Context) -> F,
     ) -> Route {
-        Route { kind: RouteKind::Get, path, handler: Arc::new(move |context| Box::pin(run(context))) }
+        Route { kind: RouteKind::Get, path, max_upload_bytes: None, handler: Arc::new(move |context| Box::pin(run(context))) }
     }
 
     pub(crate) fn check<F: Future<Output = Outcome> + Send + 'static>(
@@ -100,7 +107,9 @@ pub fn routes() -> Vec<(RouteKind, &'static str)> {
 /// What serves a request after the checks of its origin.
 #[derive(Clone)]
 enum Target {
-    Page(RouteKind, Handler),
+    Page(Route),
+    SignOn,
+    SignOnCallback,
     Login,
     Logout,
     Root,
@@ -114,18 +123,23 @@ pub(crate) fn build(shared: &Arc<Shared>) -> Router {
         move |request: Request| serve(shared.clone(), section, target.clone(), request)
     };
     let asset = async |Path((version, file)): Path<(String, String)>| assets::serve(&version, &file);
-    let mut router = Router::new()
-        .route(&format!("{prefix}/assets/{{version}}/{{file}}"), get(asset))
-        .route(&format!("{prefix}/login"), on(MethodFilter::GET.or(MethodFilter::POST), handler("", Target::Login)))
-        .route(&format!("{prefix}/logout"), on(MethodFilter::POST, handler("", Target::Logout)));
+    let mut router = Router::new().route(&format!("{prefix}{}", oidc::CALLBACK), get(handler("", Target::SignOnCallback)));
     if !prefix.is_empty() {
         router = router.route("/", get(handler("", Target::Root))).route(prefix, get(handler("", Target::Root)));
     }
-    for section in SECTIONS {
-        for Route { kind, path, handler: run } in (section.routes)() {
-            let method = if kind == RouteKind::Get { MethodFilter::GET } else { MethodFilter::POST };
-            router =
-                router.route(&format!("{prefix}{path}"), on(method, handler(section.name, Target::Page(kind, run))));
+    let scopes = shared.config.connect_clusters.iter().map(|(name, _)| format!("{prefix}{CONNECT_SCOPE}{name}"));
+    for root in scopes.chain([prefix.clone()]) {
+        router = router
+            .route(&format!("{root}/assets/{{version}}/{{file}}"), get(asset))
+            .route(&format!("{root}/login"), on(MethodFilter::GET.or(MethodFilter::POST), handler("", Target::Login)))
+            .route(&format!("{root}/login/oidc"), get(handler("", Target::SignOn)))
+            .route(&format!("{root}/logout"), on(MethodFilter::POST, handler("", Target::Logout)));
+        for section in SECTIONS {
+            for route in (section.routes)() {
+                let method = if route.kind == RouteKind::Get { MethodFilter::GET } else { MethodFilter::POST };
+                let path = format!("{root}{}", route.path);
+                router = router.route(&path, on(method, handler(section.name, Target::Page(route))));
+            }
         }
     }
     router.fallback(handler("", Target::NotFound)).method_not_allowed_fallback(handler("", Target::NotFound))
@@ -162,8 +176,10 @@ async fn dispatch(
     body: axum::body::Body,
 ) -> Outcome {
     check_source(visit)?;
-    let (kind, handler) = match target {
-        Target::Page(kind, handler) => (kind, handler),
+    let Route { kind, handler, max_upload_bytes, .. } = match target {
+        Target::Page(route) => route,
+        Target::SignOn => return oidc::start(visit).await.or_else(|error| login::failed(visit, error)),
+        Target::SignOnCallback => return oidc::finish(visit).await.or_else(|error| login::failed(visit, error)),
         Target::Login if visit.is_get => return login::show(visit),
         Target::Login => return login::submit(visit, Form::parse(read(parts, body).await?.bytes())).await,
         Target::Logout => return Ok(login::log_out(visit, session.as_deref())),
@@ -181,8 +197,21 @@ async fn dispatch(
     let names = RawPathParams::from_request_parts(&mut parts, &()).await;
     let names = names.map_err(|_| Error::invalid("A name in the address is not valid UTF-8."))?;
     let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
+    // A form takes up to three bytes for each byte, and has some other fields.
+    let length = visit.header("content-length").parse().unwrap_or(usize::MAX);
+    if let Some(limit) = max_upload_bytes.filter(|limit| length > 4 * limit) {
+        let message = format!("An upload may have at most {}, and must state its length.", fmt::bytes(limit));
+        return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+    }
     let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
-    handler(Context::new(visit.clone(), session, names, body)).await
+    let context = Context::new(visit.clone(), session, names, body);
+    if kind != RouteKind::Change {
+        return handler(context).await;
+    }
+    let entry = audit::Entry::new(visit, context.principal().or(context.user()).unwrap_or_default(), &context.form());
+    let outcome = handler(context).await;
+    entry.finish(&outcome);
+    outcome
 }
 
 async fn read(parts: Parts, body: axum::body::Body) -> Result<Body, Error> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Error;
 use super::config::ConsoleConfig;
-use super::router::Shared;
+use super::request::Visit;
 use super::session::Session;
 
 /// Connect holds a change until its workers have rebalanced.
@@ -37,9 +37,9 @@ pub(crate) struct Connect {
 }
 
 impl Connect {
-    pub(super) fn of(shared: &Shared, session: &Session) -> Result<Option<Connect>, Error> {
-        let Some(url) = shared.config.connect_url.clone() else { return Ok(None) };
-        let http = shared.http.get_or_init(|| connect_client(&shared.config, &url)).clone();
+    pub(super) fn of(visit: &Visit, session: &Session) -> Result<Option<Connect>, Error> {
+        let (shared, Some(url)) = (&visit.shared, visit.connect_url.clone()) else { return Ok(None) };
+        let http = shared.http.get_or_init(|| connect_client(&shared.config)).clone();
         let http =
             http.map_err(|cause| Error::unavailable(format!("Cannot create the client for Connect: {cause}")))?;
         Ok(Some(Connect { http, url, credentials: session.credentials.clone(), timeout: shared.config.timeout }))
@@ -95,7 +95,8 @@ impl Connect {
     }
 }
 
-fn connect_client(config: &ConsoleConfig, url: &str) -> Result<reqwest::Client, String> {
-    let tls = url.starts_with("https:").then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
+fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
+    let mut urls = config.connect_url.iter().chain(config.connect_clusters.iter().map(|(_, url)| url));
+    let tls = urls.any(|url| url.starts_with("https:")).then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
     http_client::Builder::new(tls.transpose().map_err(|error| error.0)?).build().map_err(|error| error.to_string())
 }

@@ -13,6 +13,7 @@ use runtime::Clock;
 use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig, ClientConfig};
 
+use super::oidc::Renewal;
 use super::{Error, credentials};
 
 const MAX_SESSIONS: usize = 256;
@@ -23,6 +24,7 @@ pub(super) const MAX_LIFETIME: Duration = Duration::from_hours(12);
 /// A user whom the cluster has authenticated.
 pub(super) struct User {
     pub(super) name: String,
+    pub(super) principal: Option<String>,
     /// The client's settings with the user's credentials.
     pub(super) client: ClientConfig,
     /// The same credentials, for Connect and the registry.
@@ -33,6 +35,7 @@ pub(super) struct User {
 pub(super) struct Session {
     /// `None` on a cluster without authentication.
     pub(super) user: Option<String>,
+    pub(super) principal: Option<String>,
     pub(super) credentials: Option<Credentials>,
     pub(super) client: ClientConfig,
     pub(super) admin: Admin,
@@ -60,7 +63,7 @@ pub(crate) struct Sessions {
     anonymous: OnceLock<Result<Arc<Session>, Error>>,
     idle_timeout: Duration,
     clock: Clock,
-    closed: CancellationToken,
+    pub(super) closed: CancellationToken,
 }
 
 impl Sessions {
@@ -75,8 +78,8 @@ impl Sessions {
     }
 
     /// Starts a session and returns its id.
-    pub(super) fn open(&self, user: User) -> Result<String, Error> {
-        let session = self.session(user.client, Some((user.name, user.credentials)))?;
+    pub(super) fn open(&self, user: User, mut renewal: Option<Renewal>) -> Result<String, Error> {
+        let mut session = self.session(user.client.clone(), Some(&user))?;
         let mut table = self.by_id.lock();
         let own = || table.iter().filter(|(_, other)| other.user == session.user);
         let oldest = own().min_by_key(|(_, other)| *other.last_used.lock()).map(|(id, _)| id.clone());
@@ -94,13 +97,23 @@ impl Sessions {
         table.insert(id.clone(), session.clone());
         let (table, key, clock, idle_timeout) = (self.by_id.clone(), id.clone(), self.clock.clone(), self.idle_timeout);
         tokio::spawn(async move {
-            tokio::select! {
-                () = session.ended.cancelled() => {}
-                () = session.until_idle(&clock, idle_timeout) => {}
-                () = tokio::time::sleep(user.lifetime) => {}
-                reason = credentials::until_invalid(&session.client) => {
-                    tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), reason, "ended a console session");
-                }
+            let (mut lifetime, end) = (user.lifetime, tokio::time::Instant::now() + MAX_LIFETIME);
+            loop {
+                let user = tokio::select! {
+                    () = session.ended.cancelled() => break,
+                    () = session.until_idle(&clock, idle_timeout) => break,
+                    () = tokio::time::sleep(lifetime) => break,
+                    () = tokio::time::sleep_until(end) => break,
+                    reason = credentials::until_invalid(&session.client) => {
+                        tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), reason, "ended a console session");
+                        break;
+                    }
+                    Some(user) = async { renewal.as_mut()?.renew(&session.client, lifetime, &clock).await } => user,
+                };
+                lifetime = user.lifetime;
+                let Some(renewed) = session.renewed(user) else { break };
+                session = Arc::new(renewed);
+                table.lock().entry(key.clone()).and_modify(|entry| *entry = session.clone());
             }
             session.ended.cancel();
             table.lock().remove(&key);
@@ -121,11 +134,11 @@ impl Sessions {
         self.closed.cancel();
     }
 
-    fn session(&self, client: ClientConfig, user: Option<(String, Credentials)>) -> Result<Arc<Session>, Error> {
-        let (user, credentials) = user.unzip();
+    fn session(&self, client: ClientConfig, user: Option<&User>) -> Result<Arc<Session>, Error> {
         Ok(Arc::new(Session {
-            user,
-            credentials,
+            user: user.map(|it| it.name.clone()),
+            principal: user.map_or_else(|| Some("User:ANONYMOUS".to_owned()), |it| it.principal.clone()),
+            credentials: user.map(|it| it.credentials.clone()),
             admin: Admin::new(AdminConfig::new(client.clone()))?,
             client,
             registry: OnceLock::new(),
@@ -143,6 +156,23 @@ impl Drop for Sessions {
 }
 
 impl Session {
+    /// The same session with a new token. `None` if the token has another principal.
+    fn renewed(&self, user: User) -> Option<Session> {
+        self.user.as_ref().filter(|name| **name == user.name && self.principal == user.principal)?;
+        Some(Session {
+            user: Some(user.name),
+            principal: user.principal,
+            credentials: Some(user.credentials),
+            admin: Admin::new(AdminConfig::new(user.client.clone())).ok()?,
+            client: user.client,
+            registry: OnceLock::new(),
+            // The state can hold clients with the old token.
+            state: State::default(),
+            ended: self.ended.clone(),
+            last_used: Mutex::new(*self.last_used.lock()),
+        })
+    }
+
     async fn until_idle(&self, clock: &Clock, timeout: Duration) {
         loop {
             let deadline = *self.last_used.lock() + timeout;

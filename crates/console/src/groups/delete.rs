@@ -1,8 +1,8 @@
-//! Deletes a group with its committed offsets.
+//! Deletes a group with its committed offsets, or its offsets in one topic.
 
 use askama::Template;
 use serde::Serialize;
-use vltava_client::ErrorCode;
+use vltava_client::{ErrorCode, TopicPartition};
 
 use super::{Head, describe};
 use crate::frame::{Context, Error, Form, Outcome, fmt};
@@ -12,11 +12,24 @@ use crate::frame::{Context, Error, Form, Outcome, fmt};
 struct Page {
     group: Head,
     form: Form,
+    offsets_form: Form,
+    /// The partitions with a committed offset, in order.
+    #[serde(skip)]
+    committed: Vec<TopicPartition>,
 }
 
 impl Page {
     async fn load(context: &Context, form: Form) -> Result<Page, Error> {
-        Ok(Page { group: Head::new(&describe(context).await?, "delete"), form })
+        let group = Head::new(&describe(context).await?, "delete");
+        let ids = Vec::from_iter((!group.is_share()).then(|| group.id.clone()));
+        let offsets = context.admin().list_offsets_of_groups(&ids).await.remove(&group.id);
+        let offsets = offsets.and_then(|offsets| context.partial("The committed offsets", offsets)).unwrap_or_default();
+        Ok(Page { group, form, offsets_form: Form::default(), committed: offsets.into_keys().collect() })
+    }
+
+    fn topics(&self) -> Vec<(String, String)> {
+        let topics = self.committed.chunk_by(|a, b| a.topic == b.topic);
+        topics.map(|it| (it[0].topic.to_string(), format!("{} ({})", it[0].topic, fmt::plural(it.len(), "offset")))).collect()
     }
 
     fn title(&self) -> String {
@@ -42,4 +55,23 @@ pub(super) async fn submit(context: Context) -> Outcome {
         }
     }
     context.rejected(&page.title(), &page)
+}
+
+pub(super) async fn offsets(context: Context) -> Outcome {
+    let (page, mut form) = (Page::load(&context, Form::default()).await?, context.form());
+    let (id, topic) = (context.name("group"), form.required("topic"));
+    let partitions: Vec<TopicPartition> = page.committed.iter().filter(|it| *it.topic == *topic).cloned().collect();
+    if partitions.is_empty() {
+        form.reject("topic", "The group has no offsets in this topic.");
+    } else if form.confirm(id) {
+        let outcomes = context.admin().delete_group_offsets(id, partitions).await?;
+        match outcomes.into_values().find_map(Result::err) {
+            None => return context.redirect(super::link(id), &format!("Deleted the group's offsets in {topic}.")),
+            Some(error) if error.code() == Some(ErrorCode::GroupSubscribedToTopic) => {
+                form.fail("Members of the group subscribe to this topic. Stop them first.");
+            }
+            Some(error) => return Err(error.into()),
+        }
+    }
+    context.rejected(&page.title(), &Page { offsets_form: form, ..page })
 }

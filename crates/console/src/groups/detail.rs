@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use serde::Serialize;
-use vltava_client::{ErrorCode, GroupDescription, GroupKind, GroupMember, TopicPartition};
+use vltava_client::{AclResourceType, ErrorCode, GroupDescription, GroupKind, GroupMember, TopicPartition};
 use wire::DescribeActivityRequest;
 
 use super::lag::{self, Lag, Position, Positions};
 use super::trend::{History, Trend};
 use super::{Head, describe, selection};
 use crate::frame::{Context, Listing, Outcome, fmt, url};
+use crate::security::AclTable;
 
 #[derive(Serialize, Template)]
 #[template(path = "groups/offsets.html")]
@@ -191,4 +192,18 @@ async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Optio
         reason: it.reason.into(),
     });
     Some(rebalances.collect())
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "groups/acls.html")]
+struct Acls {
+    group: Head,
+    #[serde(flatten)]
+    table: AclTable,
+}
+
+pub(super) async fn acls(context: Context) -> Outcome {
+    let group = Head::new(&describe(&context).await?, "acls");
+    let table = AclTable::load(&context, Some((AclResourceType::Group, group.id.clone()))).await?;
+    context.page(context.name("group"), &Acls { group, table })
 }

@@ -90,7 +90,7 @@ pub(super) fn time_text(lag_ms: Option<i64>) -> String {
 }
 
 /// The positions of each group, with the lag in records. `assigned` adds partitions without a committed offset.
-/// Each id comes with whether it is a share group.
+/// Each id comes with whether it is a share group. The page of a topic gets only that topic's positions.
 pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned: &[TopicPartition]) -> Vec<Positions> {
     let [consumers, shares]: [Vec<String>; 2] =
         [false, true].map(|is_share| ids.iter().filter(|it| it.1 == is_share).map(|it| it.0.to_owned()).collect());
@@ -112,11 +112,12 @@ pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned
                 Position { committed: offset.start_offset, lag: offset.lag, is_share: true, ..Position::default() },
             );
         }
+        positions.retain(|key, _| ["", &*key.topic].contains(&context.name("topic")));
         positions
     };
     let mut groups: Vec<Positions> = ids.iter().map(positions_of).collect();
     add_log_offsets(context, &mut groups).await;
-    super::markers::clear_lag(&context.admin(), &mut groups).await;
+    super::markers::subtract(&context.admin(), &mut groups).await;
     groups
 }
 

@@ -20,6 +20,8 @@ const SHOWN_TOPICS: usize = 2;
 #[derive(Serialize, Template)]
 #[template(path = "groups/list.html")]
 struct Page {
+    /// The topic whose groups these are.
+    topic: Option<String>,
     groups: Vec<Row>,
     /// The groups that match the search, on all pages.
     total: usize,
@@ -71,7 +73,8 @@ impl Row {
 }
 
 /// The parameter `page` is the last id of the previous page.
-pub(super) async fn show(context: Context) -> Outcome {
+pub(crate) async fn show(context: Context) -> Outcome {
+    let topic = crate::topics::scope(&context).await?;
     let (listing, query) = (Listing::new(&context, "id"), context.form());
     let is_by_lag = listing.sort == "lag";
     let after = Some(query.raw("page")).filter(|id| !id.is_empty() && !is_by_lag);
@@ -93,11 +96,12 @@ pub(super) async fn show(context: Context) -> Outcome {
         let lag = Lag::of(&positions);
         let topics: BTreeSet<&str> = positions.keys().map(|partition| &*partition.topic).collect();
         let topics = topics.into_iter().map(str::to_owned).collect();
-        Row { trend: history.record(&group.id, &lag, now_ms), group, topics, lag }
+        let series = topic.as_ref().map_or_else(|| group.id.clone(), |topic| format!("{topic}\0{}", group.id));
+        Row { trend: history.record(&series, &lag, now_ms), group, topics, lag }
     };
     let groups = groups.into_iter().zip(positions).map(row).collect();
     let first = after.map(|_| context.link().with("page", ""));
-    context.page("Consumer groups", &Page { groups, total, next, first, listing, is_by_lag })
+    context.page("Consumer groups", &Page { topic, groups, total, next, first, listing, is_by_lag })
 }
 
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
@@ -107,11 +111,10 @@ async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
 
 /// One page of the groups with the largest lag, their positions, and the number of groups that match the search.
 async fn furthest_behind(context: &Context, search: &str) -> Result<(Vec<Summary>, Vec<Positions>, usize), Error> {
-    let mut found = summaries::all(context, search).await?;
+    let mut found = summaries::page(context, search, None, MAX_SORTED_GROUPS).await?;
     if found.total > MAX_SORTED_GROUPS {
         let limit = fmt::count(MAX_SORTED_GROUPS);
         context.missing(format!("Only the first {limit} groups are sorted by lag. Narrow the search to see others."));
-        found.groups.truncate(MAX_SORTED_GROUPS);
     }
     let positions = positions_of(context, &found.groups).await;
     let mut rows: Vec<(Summary, Positions)> = found.groups.into_iter().zip(positions).collect();

@@ -1,48 +1,95 @@
-//! Clears the lag of positions that only transaction markers and aborted records follow.
+//! Subtracts the offsets from a lag that hold nothing to read: transaction markers, aborted and compacted records.
+//!
+//! Only the log shows where they are, so the console fetches the unread records, within limits. An offset that it has
+//! not seen counts as a record, so a lag is never too low.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use vltava_client::{Admin, IsolationLevel, TopicPartition};
+use vltava_client::{Admin, FetchedRecords, IsolationLevel, TopicPartition};
 
 use super::lag::Positions;
 
 /// A larger lag is not examined.
-const MAX_LAG: i64 = 1000;
+const MAX_LAG: i64 = 10_000;
 const MAX_PARTITIONS: usize = 10_000;
-/// Each round fetches one offset of each partition, from the highest one down.
-const MAX_ROUNDS: usize = 3;
+/// Each round fetches once from each partition.
+const MAX_ROUNDS: usize = 4;
 const ROUND_BYTES: usize = 2 << 20;
-const MAX_PARTITION_BYTES: usize = 128 << 10;
+const MAX_PARTITION_BYTES: usize = 256 << 10;
+const MAX_BATCH_BYTES: u64 = 1 << 20;
+/// The records of a response are read up to this multiple of the requested bytes.
+const MAX_EXPANSION: usize = 4;
+const MAX_HEADERS: i32 = 1000;
 
-pub(super) async fn clear_lag(admin: &Admin, groups: &mut [Positions]) {
-    let mut candidates: BTreeMap<TopicPartition, BTreeSet<i64>> = BTreeMap::new();
-    for (partition, position) in groups.iter().flatten() {
-        if let (Some(1..=MAX_LAG), None) = (position.lag, position.missed()) {
-            candidates.entry(partition.clone()).or_default().extend(position.committed);
+/// The search in one partition. It only moves forwards.
+#[derive(Default)]
+struct Search {
+    committed: BTreeSet<i64>,
+    position: i64,
+    end: i64,
+    gaps: Vec<Range<i64>>,
+}
+
+impl Search {
+    /// The first round starts at the slowest group. One round is kept for each of the groups nearest to the end.
+    fn next_offset(&self, round: usize) -> Option<i64> {
+        let kept = self.committed.iter().nth_back(MAX_ROUNDS - 1 - round).filter(|_| round > 0);
+        let offset = self.position.max(kept.copied().unwrap_or(0));
+        // Without any gap so far, the topic probably has no transactions.
+        let offset = if self.gaps.is_empty() { *self.committed.range(offset..).next()? } else { offset };
+        (offset < self.end).then_some(offset)
+    }
+
+    fn read(&mut self, offset: i64, mut records: FetchedRecords, mut budget: usize) {
+        records.limit_decompression(MAX_BATCH_BYTES);
+        records.limit_headers(MAX_HEADERS);
+        self.position = offset;
+        for record in records.by_ref() {
+            let Some(record) = record.ok().filter(|_| budget > 0) else { return };
+            budget = budget.saturating_sub(crate::records::size(&record));
+            self.skip_to(record.offset);
+            self.position = record.offset.saturating_add(1);
+        }
+        self.skip_to(records.next_offset());
+    }
+
+    fn skip_to(&mut self, offset: i64) {
+        if self.position < offset {
+            self.gaps.push(self.position..offset);
+            self.position = offset;
         }
     }
-    for _ in 0..MAX_ROUNDS {
-        let highest = candidates.iter_mut().filter_map(|(key, offsets)| Some((key.clone(), offsets.pop_last()?)));
-        let offsets: Vec<_> = highest.take(MAX_PARTITIONS).collect();
-        let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()) else { return };
-        let mut fetched =
-            admin.fetch_records(&offsets, bytes.min(MAX_PARTITION_BYTES), IsolationLevel::ReadCommitted).await;
-        let mut empty = BTreeMap::new();
+}
+
+pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
+    let mut searches: BTreeMap<TopicPartition, Search> = BTreeMap::new();
+    for (partition, position) in groups.iter().flatten() {
+        if let (Some(1..=MAX_LAG), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
+            let search = searches.entry(partition.clone()).or_insert_with(|| Search { end, ..Search::default() });
+            search.committed.insert(committed.max(position.start.unwrap_or(0)));
+        }
+    }
+    for round in 0..MAX_ROUNDS {
+        let offsets = searches.iter().filter_map(|(key, search)| Some((key.clone(), search.next_offset(round)?)));
+        let offsets: Vec<_> = offsets.take(MAX_PARTITIONS).collect();
+        let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|it| it.min(MAX_PARTITION_BYTES)) else { break };
+        let mut fetched = admin.fetch_records(&offsets, bytes, IsolationLevel::ReadCommitted).await;
         for (partition, offset) in offsets {
-            let Some(Ok(mut records)) = fetched.remove(&partition) else { continue };
-            // An error also shows that there is a record, so it need not be decoded.
-            records.limit_decompression(MAX_PARTITION_BYTES as u64);
-            records.limit_headers(0);
-            if records.next().is_none() {
-                empty.insert(partition, offset..records.next_offset());
+            let Some(search) = searches.get_mut(&partition) else { continue };
+            match fetched.remove(&partition) {
+                Some(Ok(records)) => search.read(offset, records, MAX_EXPANSION * bytes),
+                _ => search.position = search.end,
             }
         }
-        candidates.retain(|partition, _| empty.contains_key(partition));
-        for (partition, position) in groups.iter_mut().flatten() {
-            let Some(empty) = empty.get(partition) else { continue };
-            if position.committed == Some(empty.start) && position.end <= Some(empty.end) {
-                (position.lag, position.lag_ms) = (Some(0), Some(0));
-            }
+    }
+    for (partition, position) in groups.iter_mut().flatten() {
+        let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
+        let empty: i64 = search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
+        match search.end - committed - empty {
+            ..=0 => (position.lag, position.lag_ms) = (Some(0), Some(0)),
+            // The lag of a share group already lacks the offsets that it has finished.
+            records => position.lag = position.lag.map(|lag| lag.min(records)),
         }
     }
 }

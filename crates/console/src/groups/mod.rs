@@ -13,6 +13,7 @@ mod trend;
 use serde::Serialize;
 use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind};
 
+pub(crate) use self::list::show as list;
 use crate::frame::{Context, Error, Route, url};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -21,10 +22,12 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/groups/{group}", detail::offsets),
         Route::get("/groups/{group}/members", detail::members),
         Route::get("/groups/{group}/rebalances", detail::rebalances),
+        Route::get("/groups/{group}/acls", detail::acls),
         Route::get("/groups/{group}/reset", reset::preview),
         Route::change("/groups/{group}/reset", reset::apply),
         Route::get("/groups/{group}/delete", delete::show),
         Route::change("/groups/{group}/delete", delete::submit),
+        Route::change("/groups/{group}/delete-offsets", delete::offsets),
     ]
 }
 

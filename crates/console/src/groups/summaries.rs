@@ -6,6 +6,7 @@
 use serde::Serialize;
 use vltava_client::{ErrorCode, GroupFilter};
 use wire::DescribeActivityRequest;
+use wire::activity_tags::{self, GROUPS_OF_TOPIC};
 
 use crate::frame::{Context, Error};
 
@@ -26,7 +27,8 @@ pub(super) struct Found {
     pub(super) total: usize,
 }
 
-/// The first `limit` groups whose ids contain `search` and sort after `after`.
+/// The first `limit` groups whose ids contain `search` and sort after `after`. On the page of a topic, they are those
+/// that read it.
 pub(super) async fn page(context: &Context, search: &str, after: Option<&str>, limit: usize) -> Result<Found, Error> {
     let mut found = match paged_by_brokers(context, search, after, limit).await? {
         Some(found) => found,
@@ -46,15 +48,20 @@ async fn paged_by_brokers(
 ) -> Result<Option<Found>, Error> {
     let admin = context.admin();
     let brokers: Vec<i32> = admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect();
-    let request = DescribeActivityRequest {
+    let mut request = DescribeActivityRequest {
         include_groups: true,
         filter: search.into(),
         after: after.map(Into::into),
         limit: i32::try_from(limit).unwrap_or(i32::MAX),
         ..DescribeActivityRequest::default()
     };
+    let topic = context.name("topic");
+    if !topic.is_empty() {
+        request.unknown_tags.push(GROUPS_OF_TOPIC, topic.to_owned().into());
+    }
     let responses = admin.describe_activity(&brokers, &request).await;
-    if responses.values().any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
+    let is_unfiltered = responses.values().flatten().any(|it| activity_tags::text(&it.unknown_tags, GROUPS_OF_TOPIC).is_none());
+    if (is_unfiltered && !topic.is_empty()) || responses.values().any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
     {
         return Ok(None);
     }
@@ -80,7 +87,7 @@ async fn paged_by_brokers(
 }
 
 /// All groups whose ids contain `search`, without the numbers of their members.
-pub(super) async fn all(context: &Context, search: &str) -> Result<Found, Error> {
+async fn all(context: &Context, search: &str) -> Result<Found, Error> {
     let listed = context.admin().list_groups(&GroupFilter::default()).await?;
     for (broker, error) in &listed.failed {
         context.missing(format!("{}: {error}", groups_of(*broker)));
@@ -94,7 +101,12 @@ pub(super) async fn all(context: &Context, search: &str) -> Result<Found, Error>
         state: group.state,
         member_count: None,
     });
-    let groups: Vec<Summary> = summaries.collect();
+    let (mut groups, topic): (Vec<Summary>, _) = (summaries.collect(), context.name("topic"));
+    if !topic.is_empty() {
+        let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
+        let offsets = context.admin().list_offsets_of_groups(&ids).await;
+        groups.retain(|group| matches!(offsets.get(&group.id), Some(Ok(it)) if it.keys().any(|key| *key.topic == *topic)));
+    }
     Ok(Found { total: groups.len(), groups })
 }
 

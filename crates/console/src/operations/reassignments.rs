@@ -5,12 +5,14 @@ use serde::Serialize;
 use vltava_client::describe_activity_response::Replica;
 use vltava_client::{DescribeActivityRequest, Reassignment, TopicPartition};
 
+use crate::brokers::{Runs, Status};
 use crate::frame::{Context, Listing, Outcome, fmt, url};
 use crate::survey::Survey;
 
 #[derive(Serialize, Template)]
 #[template(path = "operations/reassignments.html")]
 struct Reassignments {
+    run: Option<Status>,
     listing: Listing,
     reassignments: Vec<Row>,
 }
@@ -47,7 +49,7 @@ pub(super) async fn list(context: Context) -> Outcome {
         survey.report_missing(&context, "replica sizes");
         reassignments.extend(shown.iter().map(|(key, reassignment)| Row::of(key, reassignment, &survey)));
     }
-    context.page("Reassignments", &Reassignments { listing, reassignments })
+    context.page("Reassignments", &Reassignments { run: context.shared::<Runs>().status(), listing, reassignments })
 }
 
 impl Row {

@@ -1,7 +1,7 @@
 //! The first page: the cluster's health in one sentence, its nodes, and graphs of the last hour.
 
 mod graphs;
-mod nodes;
+pub(crate) mod nodes;
 mod verdict;
 
 use std::sync::OnceLock;
@@ -69,13 +69,14 @@ async fn overview(context: Context) -> Outcome {
         survey.report_missing(&context, "rates and disks");
     }
     let status = survey.responses().next().map(|(_, response)| &response.status);
+    let responder = survey.responses().next().map(|(id, _)| id);
     let nodes = nodes::list(&survey, quorum.as_ref().ok());
     let page = Overview {
         cluster_id: survey.cluster.cluster_id.clone(),
         health: verdict::examine(&context, &survey, quorum.as_ref()).await,
         brokers: survey.cluster.nodes.len(),
         running_brokers: nodes.iter().filter(|it| it.is_broker && it.is_running()).count(),
-        topics: status.map(|it| it.topic_count),
+        topics: crate::topics::count(&context, responder).await,
         partitions: status.map(|it| it.partition_count),
         graphs: Graphs::of(&survey),
         quorum: quorum.as_ref().ok().map(Quorum::of),

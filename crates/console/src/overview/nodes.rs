@@ -12,15 +12,15 @@ use crate::survey::{Survey, is_rejection};
 const FULL_DISK: f64 = 0.9;
 
 #[derive(Serialize)]
-pub(super) struct Quorum {
-    pub(super) leader: i32,
-    pub(super) epoch: i32,
-    pub(super) voters: usize,
-    pub(super) voters_caught_up: usize,
+pub(crate) struct Quorum {
+    pub(crate) leader: i32,
+    pub(crate) epoch: i32,
+    pub(crate) voters: usize,
+    pub(crate) voters_caught_up: usize,
 }
 
 impl Quorum {
-    pub(super) fn of(quorum: &QuorumDescription) -> Quorum {
+    pub(crate) fn of(quorum: &QuorumDescription) -> Quorum {
         let voters = quorum.voters.len();
         let voters_caught_up = voters - Voters::of(quorum).behind().len();
         Quorum { leader: quorum.leader, epoch: quorum.leader_epoch, voters, voters_caught_up }
@@ -28,32 +28,32 @@ impl Quorum {
 }
 
 #[derive(Default, Serialize)]
-pub(super) struct Node {
-    pub(super) id: i32,
-    pub(super) is_broker: bool,
-    pub(super) is_voter: bool,
-    pub(super) is_active_controller: bool,
+pub(crate) struct Node {
+    pub(crate) id: i32,
+    pub(crate) is_broker: bool,
+    pub(crate) is_voter: bool,
+    pub(crate) is_active_controller: bool,
     /// `Running`, `Behind`, `Unreachable` or `Down`.
-    pub(super) state: &'static str,
-    pub(super) address: String,
-    pub(super) rack: Option<String>,
+    pub(crate) state: &'static str,
+    pub(crate) address: String,
+    pub(crate) rack: Option<String>,
     /// Records of the metadata log that the node lacks.
-    pub(super) metadata_lag: Option<i64>,
-    pub(super) version: Option<String>,
-    pub(super) uptime_ms: Option<i64>,
-    pub(super) leaders: Option<i32>,
-    pub(super) replicas: Option<i32>,
+    pub(crate) metadata_lag: Option<i64>,
+    pub(crate) version: Option<String>,
+    pub(crate) uptime_ms: Option<i64>,
+    pub(crate) leaders: Option<i32>,
+    pub(crate) replicas: Option<i32>,
     /// The used fraction of its fullest file system, and the free bytes there.
-    pub(super) disk_used: Option<f64>,
-    pub(super) disk_free_bytes: Option<i64>,
+    pub(crate) disk_used: Option<f64>,
+    pub(crate) disk_free_bytes: Option<i64>,
 }
 
 impl Node {
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, "Running" | "Behind")
     }
 
-    pub(super) fn tone(&self) -> &'static str {
+    pub(crate) fn tone(&self) -> &'static str {
         match self.state {
             "Running" => "ok",
             "Behind" => "warn",
@@ -61,7 +61,7 @@ impl Node {
         }
     }
 
-    pub(super) fn roles(&self) -> &'static str {
+    pub(crate) fn roles(&self) -> &'static str {
         match (self.is_broker, self.is_voter) {
             (true, true) => "Broker, controller",
             (true, false) => "Broker",
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    pub(super) fn disk_tone(&self) -> &'static str {
+    pub(crate) fn disk_tone(&self) -> &'static str {
         if self.disk_used.is_some_and(|used| used > FULL_DISK) { "warn" } else { "info" }
     }
 
@@ -84,7 +84,7 @@ impl Node {
     }
 }
 
-pub(super) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<Node> {
+pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
     for broker in survey.cluster.nodes.iter().map(|it| &it.node) {
         let (id, address, rack) = (broker.id, broker.address(), broker.rack.clone());

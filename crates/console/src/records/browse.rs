@@ -31,25 +31,36 @@ struct Browse {
     waiting: Link,
     #[serde(skip)]
     query: Query,
+    #[serde(skip)]
+    decoders: Vec<(String, String)>,
 }
 
 impl Browse {
-    /// Whether one of the fields that are folded away by default is in use.
-    fn has_options(&self) -> bool {
-        ["partition", "offset", "since", "until", "filter"].iter().any(|it| !self.form.get(it).is_empty())
+    /// The folded fields that are in use: a label, and the link that clears the field.
+    fn chips(&self) -> Vec<(String, Link)> {
+        let folded = self.query.link.parameters().iter().filter(|(name, _)| name != "key" && name != "value");
+        let chips = folded.map(|(name, value)| {
+            let decoder = self.decoders.iter().find(|(decoder, _)| name.ends_with("_as") && decoder == value);
+            let label = match decoder.map_or(value, |(_, label)| label).as_str() {
+                "true" => name.clone(),
+                value => format!("{}: {value}", name.replace('_', " ")),
+            };
+            (label, self.query.link.with(name, ""))
+        });
+        chips.collect()
     }
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
     let (topic, mut form) = (context.name("topic").to_owned(), context.form());
-    let query = Query::read(&topic, &mut form);
-    let source = Source::of(&context, query.isolation)?;
+    let query = Query::read(&context, &mut form);
+    let source = Source::of(&context, query.isolation, query.view.clone())?;
     let extent = source.extent(query.scope).await?;
     if let Err(error) = source::check_partition(query.scope.partition, extent.partition_count) {
         form.reject("partition", error);
     }
     let (title, waiting) = (format!("Records of {topic}"), context.link().with("wait", true));
-    let mut page = Browse { topic, form, results: None, search: None, tail: None, waiting, query: query.clone() };
+    let mut page = Browse { topic, form, results: None, search: None, tail: None, waiting, decoders: query.view.options(&context), query: query.clone() };
     if !page.form.is_valid() {
         return context.rejected(&title, &page);
     }

@@ -1,4 +1,4 @@
-//! Decodes keys and values in the Schema Registry's wire format to JSON.
+//! Decodes keys and values in the Schema Registry's wire format to JSON, or with the decoders that the user has chosen.
 
 use formats::schema::SchemaType;
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
@@ -6,12 +6,14 @@ use formats::{Decoder, Error, Lookup};
 use tokio::runtime::Handle;
 use vltava_client::ConsumerRecord;
 
+use super::decoders::Choice;
+
 /// The headers that can hold the schema id of the key and of the value.
 pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
 /// A larger key or value is not decoded.
 const MAX_PAYLOAD_BYTES: usize = 2 << 20;
 /// The limit on the JSON text of one key or value.
-const MAX_JSON_BYTES: usize = 8 << 20;
+pub(super) const MAX_JSON_BYTES: usize = 8 << 20;
 /// Binary data can look like the wire format, with another id in each record. After this many failed lookups, a scan
 /// uses only the schemas that it already has.
 const MAX_FAILED_LOOKUPS: u32 = 20;
@@ -25,15 +27,27 @@ pub(super) enum Undecoded {
     TooLarge,
     #[error("the schema with {0} was not looked up, because {MAX_FAILED_LOOKUPS} other lookups had failed")]
     NotLookedUp(SchemaId),
+    #[error("{0}")]
+    Mismatch(String),
     #[error(transparent)]
     Failed(#[from] Error),
+}
+
+/// What has decoded a key or a value.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    Registry(SchemaId, SchemaType),
+    /// A chosen decoder that gives JSON.
+    Json(&'static str),
+    /// A chosen decoder that gives plain text.
+    Text(&'static str),
 }
 
 /// The result for the key or the value of the last record.
 #[derive(Debug, Default)]
 pub(super) struct Decoded {
     /// `None` if the bytes are not in the wire format.
-    pub(super) outcome: Option<Result<(SchemaId, SchemaType), Undecoded>>,
+    pub(super) outcome: Option<Result<Origin, Undecoded>>,
     json: Vec<u8>,
 }
 
@@ -55,6 +69,7 @@ pub(super) struct Registry {
 /// Decodes the records of one request, with that user's access to the registry.
 pub(super) struct Decoding {
     schemas: Schemas,
+    choices: [Choice; 2],
     parts: [Decoded; 2],
 }
 
@@ -66,10 +81,10 @@ struct Schemas {
 }
 
 impl Decoding {
-    pub(super) fn new(registry: Option<Registry>) -> Decoding {
+    pub(super) fn new(registry: Option<Registry>, choices: [Choice; 2]) -> Decoding {
         let decoder = registry.map(|Registry { client, runtime }| (Decoder::new(client), runtime));
         let schemas = Schemas { decoder, failed_lookups: 0, outage: None };
-        Decoding { schemas, parts: Default::default() }
+        Decoding { schemas, choices, parts: Default::default() }
     }
 
     /// Decodes the key and the value, where `wanted` says so.
@@ -80,10 +95,13 @@ impl Decoding {
             let (Some(bytes), true) = (bytes, wanted[index]) else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
             let header = header.and_then(|header| header.value.as_deref());
-            if seems_framed(bytes, header) {
-                part.json.clear();
-                part.outcome = Some(self.schemas.decode(bytes, header, &mut part.json).await);
-            }
+            part.json.clear();
+            part.outcome = match &self.choices[index] {
+                Choice::Automatic if seems_framed(bytes, header) => Some(self.schemas.decode(bytes, header, &mut part.json).await),
+                Choice::Automatic | Choice::Plain => None,
+                _ if bytes.len() > MAX_PAYLOAD_BYTES => Some(Err(Undecoded::TooLarge)),
+                choice => choice.decode(bytes, &mut part.json).map(|result| result.map_err(Undecoded::Mismatch)),
+            };
         }
         &self.parts
     }
@@ -95,7 +113,7 @@ impl Schemas {
         bytes: &[u8],
         header: Option<&[u8]>,
         json: &mut Vec<u8>,
-    ) -> Result<(SchemaId, SchemaType), Undecoded> {
+    ) -> Result<Origin, Undecoded> {
         let (decoder, runtime) = self.decoder.as_ref().ok_or(Undecoded::NoRegistry)?;
         if bytes.len() > MAX_PAYLOAD_BYTES {
             return Err(Undecoded::TooLarge);
@@ -120,6 +138,6 @@ impl Schemas {
             }
         };
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
-        Ok((payload.id, payload.codec.schema().schema_type()))
+        Ok(Origin::Registry(payload.id, payload.codec.schema().schema_type()))
     }
 }

@@ -8,7 +8,7 @@ use formats::wire::SchemaId;
 use serde_json::{Value, json};
 use vltava_client::{ConsumerRecord, TimestampType};
 
-use super::decode::Decoded;
+use super::decode::{Decoded, Origin};
 use super::transactions::Mark;
 use super::{row, time};
 
@@ -59,7 +59,11 @@ fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> Strin
             Some(Err(error)) => {
                 format!(r#","{name}":{},"{name}_error":{}"#, json_bytes(raw.as_deref()), json!(error.to_string()))
             }
-            Some(Ok((id, _))) => {
+            Some(Ok(Origin::Text(decoder))) => format!(r#","{name}":{},"{name}_decoder":"{decoder}""#, json_bytes(part.or(None))),
+            Some(Ok(Origin::Json(decoder))) => {
+                format!(r#","{name}":{},"{name}_decoder":"{decoder}""#, String::from_utf8_lossy(part.or(None).unwrap_or_default()))
+            }
+            Some(Ok(Origin::Registry(id, _))) => {
                 let id = match id {
                     SchemaId::Id(id) => json!(id),
                     SchemaId::Guid(guid) => json!(guid.to_string()),

@@ -6,16 +6,23 @@
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |
-//! | How is a record shown? | `decode.rs`, `row.rs`, `transactions.rs` |
-//! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs` |
+//! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs` |
+//! | How is it decoded? | `decode.rs`; by choice with `decoders.rs`, `binary_json.rs`, `protobuf.rs` |
+//! | What is hidden? | `masking.rs` |
+//! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs`, `edit.rs` |
 
+mod binary_json;
 mod browse;
 mod cursor;
 mod decode;
+mod decoders;
+mod edit;
 mod export;
 mod export_format;
 mod filter;
+mod masking;
 mod produce;
+mod protobuf;
 mod query;
 mod reader;
 mod record;
@@ -29,7 +36,11 @@ mod tail;
 mod time;
 mod topics;
 mod transactions;
+mod view;
 
+pub(crate) use self::masking::MaskingRules;
+pub(crate) use self::reader::size;
+pub(crate) use self::slots::start_thread;
 use crate::frame::{Route, url};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -44,6 +55,10 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::change("/records/{topic}/{partition}/{offset}/resend", record::resend),
         Route::get("/records/{topic}/produce", produce::show),
         Route::change("/records/{topic}/produce", produce::submit),
+        Route::check("/records/{topic}/validate", produce::validate),
+        Route::get("/records/{topic}/{partition}/{offset}/edit", edit::show),
+        Route::get("/records/{topic}/protobuf", protobuf::show),
+        Route::check("/records/{topic}/protobuf", protobuf::upload).with_upload_limit(protobuf::MAX_UPLOAD_BYTES),
     ]
 }
 

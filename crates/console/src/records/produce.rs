@@ -7,36 +7,45 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use formats::client::Client;
 use formats::data::Losses;
-use formats::{Encoder, EncoderOptions, Selection, SubjectStrategy};
+use formats::{Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use vltava_client::{Producer, ProducerConfig, ProducerRecord, RecordMetadata, SendError};
 
 use super::slots::{self, Kind};
 use super::source;
-use crate::frame::{Context, Error, Form, Outcome, url};
+use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// The topic's `max.message.bytes` is usually much lower.
 const MAX_RECORD_BYTES: usize = 32 << 20;
-const PARTS: [&str; 2] = ["key", "value"];
+pub(super) const PARTS: [&str; 2] = ["key", "value"];
 /// The last one needs a registry.
-const ENCODINGS: [(&str, &str); 4] =
-    [("text", "Text"), ("hex", "Hex"), ("base64", "Base64"), ("schema", "JSON, encoded with a schema")];
+const ENCODINGS: [(&str, &str); 5] =
+    [("text", "Text"), ("json", "JSON"), ("hex", "Hex"), ("base64", "Base64"), ("schema", "With a schema")];
 
 #[derive(Template, Serialize)]
 #[template(path = "records/produce.html")]
-struct Page {
+pub(super) struct Page {
     topic: String,
     has_registry: bool,
+    /// The result of a successful validation.
+    verdict: Option<String>,
     form: Form,
 }
 
 impl Page {
-    fn new(context: &Context, form: Form) -> Page {
+    pub(super) fn new(context: &Context, form: Form) -> Page {
         let topic = context.name("topic").to_owned();
         let form = PARTS.iter().fold(form, |form, part| form.or(&format!("{part}_subject"), format!("{topic}-{part}")));
-        Page { topic, has_registry: context.config().registry_url.is_some(), form }
+        Page { topic, has_registry: context.config().registry_url.is_some(), verdict: None, form }
+    }
+
+    pub(super) fn respond(&self, context: &Context) -> Outcome {
+        let title = format!("Produce to {}", self.topic);
+        if self.form.is_valid() { context.page(&title, self) } else { context.rejected(&title, self) }
     }
 
     fn encodings(&self) -> &'static [(&'static str, &'static str)] {
@@ -44,25 +53,52 @@ impl Page {
     }
 }
 
+/// Starts with a sample for each part whose subject exists.
 pub(super) async fn show(context: Context) -> Outcome {
-    let (topic, mut form) = (context.name("topic"), Form::default());
-    source::partitions(&context.admin(), topic).await?;
+    let mut page = Page::new(&context, Form::default());
+    source::partitions(&context.admin(), &page.topic).await?;
     if let Some(registry) = context.registry()? {
-        let subjects = context.partial("The topic's subjects", registry.subjects(Some(topic), false).await);
-        for part in PARTS.iter().filter(|part| subjects.iter().flatten().any(|it| *it == format!("{topic}-{part}"))) {
-            form = form.or(&format!("{part}_encoding"), "schema");
+        let subjects = context.partial("The topic's subjects", registry.subjects(Some(&page.topic), false).await);
+        for part in PARTS {
+            if subjects.iter().flatten().any(|it| *it == format!("{}-{part}", page.topic)) {
+                fill_sample(&context, &registry, &mut page.form, part).await;
+            }
         }
     }
-    context.page(&format!("Produce to {topic}"), &Page::new(&context, form))
+    page.respond(&context)
+}
+
+async fn fill_sample(context: &Context, registry: &Client, form: &mut Form, part: &str) {
+    form.set(&format!("{part}_encoding"), "schema");
+    let Some(writer) = writer(context, registry, form, part).await else { return };
+    match writer.codec().sample_json() {
+        Some(sample) => form.set(part, formats::text::indent_json(&sample)),
+        None => context.missing(format!("A sample of the {part}: its schema is too large, or has no finite value.")),
+    }
+}
+
+/// Checks the record, or fills in the sample of the part that the field `sample` names. It sends nothing.
+pub(super) async fn validate(context: Context) -> Outcome {
+    process(context, false).await
 }
 
 pub(super) async fn submit(context: Context) -> Outcome {
+    process(context, true).await
+}
+
+async fn process(context: Context, sends: bool) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let Page { topic, mut form, .. } = Page::new(&context, context.form());
-    source::partitions(&context.admin(), &topic).await?;
+    let partition_count = source::partitions(&context.admin(), &topic).await?.len();
+    let sampled = PARTS.into_iter().find(|part| *part == form.get("sample"));
+    if let (Some(part), Some(registry)) = (sampled, context.registry()?) {
+        fill_sample(&context, &registry, &mut form, part).await;
+        return Page::new(&context, form).respond(&context);
+    }
     let partition = form.number("partition");
+    source::check_partition(partition, partition_count).unwrap_or_else(|error| form.reject("partition", error));
     let mut warnings = String::new();
-    let key = if form.raw("key").is_empty() { None } else { encode(&context, &mut form, "key", &mut warnings).await? };
+    let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") { None } else { encode(&context, &mut form, "key", &mut warnings).await? };
     let value = if !form.is_checked("tombstone") {
         encode(&context, &mut form, "value", &mut warnings).await?
     } else {
@@ -71,14 +107,27 @@ pub(super) async fn submit(context: Context) -> Outcome {
         }
         None
     };
-    let lines = form.raw("headers").to_owned();
-    let headers = parse_headers(&lines).inspect_err(|error| form.reject("headers", error)).unwrap_or_default();
+    let headers = parse_headers(form.raw("headers"), form.is_checked("escaped"));
+    let headers = headers.inspect_err(|error| form.reject("headers", error)).unwrap_or_default();
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
     let (key, value) = (key.as_deref(), value.as_deref());
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
-    match send(&context, &mut form, record, &warnings).await? {
-        Some(redirect) => Ok(redirect),
-        None => context.rejected(&format!("Produce to {topic}"), &Page::new(&context, form)),
+    if sends && let Some(redirect) = send(&context, &mut form, record, &warnings).await? {
+        return Ok(redirect);
     }
+    let [key, value] = [key, value].map(|part| part.map_or_else(|| "null".to_owned(), |bytes| fmt::bytes(bytes.len())));
+    let verdict = form.is_valid().then(|| format!("Key: {key}. Value: {value}. Nothing was sent.{warnings}"));
+    Page { verdict, ..Page::new(&context, form) }.respond(&context)
+}
+
+/// The encoder for the schema that the form names. `None` means that the form has an error.
+async fn writer(context: &Context, registry: &Client, form: &mut Form, part: &str) -> Option<Writer> {
+    let (subject, mut options) = (format!("{part}_subject"), EncoderOptions::default());
+    options.subject = SubjectStrategy::Fixed(form.get(&subject).to_owned());
+    options.selection = form.number(&format!("{part}_schema_id")).map_or(Selection::Latest, Selection::Id);
+    options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|it| !it.is_empty());
+    let writer = Encoder::new(registry.clone(), options).fetch(context.name("topic"), None).await;
+    writer.inspect_err(|error| form.reject(&subject, error)).ok()
 }
 
 /// The bytes of the key or the value. `None` means that the form has an error. Changed values add to `warnings`.
@@ -93,15 +142,14 @@ async fn encode(
     let compact = || text.split_whitespace().collect::<String>();
     let encoded = match (form.get(&format!("{part}_encoding")), context.registry()?) {
         ("text" | "", _) => Ok(text.clone().into_bytes()),
+        ("json", _) => match serde_json::from_str::<serde::de::IgnoredAny>(&text) {
+            Ok(_) => Ok(text.clone().into_bytes()),
+            Err(error) => Err(format!("This is not JSON: {error}")),
+        },
         ("hex", _) => from_hex(&compact()).ok_or_else(|| "Enter two hex digits for each byte.".to_owned()),
         ("base64", _) => STANDARD.decode(compact()).map_err(|error| format!("This is not Base64: {error}")),
         ("schema", Some(registry)) => {
-            let (subject, mut options) = (format!("{part}_subject"), EncoderOptions::default());
-            options.subject = SubjectStrategy::Fixed(form.get(&subject).to_owned());
-            options.selection = Selection::Latest;
-            options.message = Some(form.get(&format!("{part}_message")).to_owned()).filter(|it| !it.is_empty());
-            let writer = Encoder::new(registry, options).fetch(context.name("topic"), None).await;
-            let Ok(writer) = writer.inspect_err(|error| form.reject(&subject, error)) else { return Ok(None) };
+            let Some(writer) = writer(context, &registry, form, part).await else { return Ok(None) };
             let mut bytes = Vec::new();
             let (encoded, losses) = Losses::of(|| writer.encode_json(&text, &mut bytes));
             warnings.extend(losses.map(|loss| format!(" Warning: in the {part}, {loss}.")));
@@ -117,15 +165,19 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     digits.as_bytes().chunks(2).map(|pair| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
-type Header<'a> = (&'a str, Option<&'a [u8]>);
+type Header = (String, Option<Vec<u8>>);
 
-fn parse_headers(lines: &str) -> Result<Vec<Header<'_>>, String> {
+/// With `is_escaped`, names and values are percent-encoded, and a name alone has a null value.
+pub(super) fn parse_headers(lines: &str, is_escaped: bool) -> Result<Vec<Header>, String> {
+    let header = |line: &str| {
+        let (name, value) = line.split_once('=').map_or((line.trim(), None), |(name, value)| (name.trim(), Some(value)));
+        match is_escaped {
+            true => Some((percent_decode_str(name).decode_utf8().ok()?.into_owned(), value.map(|it| percent_decode_str(it).collect()))),
+            false => value.filter(|_| !name.is_empty()).map(|value| (name.to_owned(), Some(value.as_bytes().to_vec()))),
+        }
+    };
     let lines = lines.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let headers = lines.map(|(index, line)| match line.split_once('=') {
-        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim(), Some(value.as_bytes()))),
-        _ => Err(format!("Line {} must have the form name=value.", index + 1)),
-    });
-    headers.collect()
+    lines.map(|(index, line)| header(line).ok_or_else(|| format!("Line {} must have the form name=value.", index + 1))).collect()
 }
 
 /// Sends a record unless the form has errors, and returns the redirect to its page. A failure becomes an error of the

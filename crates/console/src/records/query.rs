@@ -1,5 +1,7 @@
 //! The parameters that select records. The list, the search, the tail and the export share them.
 
+use std::sync::Arc;
+
 use types::Offset;
 use vltava_client::IsolationLevel;
 
@@ -8,14 +10,16 @@ use super::filter::Filter;
 use super::scan::Direction;
 use super::source::{self, Extent, Scope, Source};
 use super::time;
+use super::view::View;
 use crate::frame::{Context, Error, Form, Link};
 
 /// The parameters that a link to another page or to an export keeps.
-const FIELDS: [&str; 10] =
-    ["key", "value", "header", "filter", "partition", "offset", "since", "until", "order", "committed"];
+const FIELDS: [&str; 14] =
+    ["key", "value", "header", "filter", "partition", "offset", "since", "until", "order", "committed", "key_as", "value_as", "columns", "expand"];
 
 #[derive(Clone)]
 pub(super) struct Query {
+    pub(super) view: Arc<View>,
     pub(super) scope: Scope,
     pub(super) filter: Filter,
     /// The direction in which the list runs.
@@ -31,7 +35,7 @@ pub(super) struct Query {
 
 impl Query {
     /// Reads the form, and records its errors in it.
-    pub(super) fn read(topic: &str, form: &mut Form) -> Query {
+    pub(super) fn read(context: &Context, form: &mut Form) -> Query {
         let scope = Scope {
             partition: form.number("partition"),
             since_ms: read_time(form, "since"),
@@ -45,6 +49,7 @@ impl Query {
             form.reject("offset", "An offset cannot be negative.");
         }
         Query {
+            view: View::read(context, form),
             scope,
             filter: read_filter(form),
             order: if form.get("order") == "oldest" { Direction::Newer } else { Direction::Older },
@@ -54,18 +59,18 @@ impl Query {
                 true => IsolationLevel::ReadCommitted,
                 false => IsolationLevel::ReadUncommitted,
             },
-            link: FIELDS.iter().fold(Link::to(super::path(topic)), |link, field| link.with(field, form.raw(field))),
+            link: FIELDS.iter().fold(Link::to(super::path(context.name("topic"))), |link, field| link.with(field, form.raw(field))),
         }
     }
 
     /// The query of a request that has no form to show errors in, with the offsets that it covers.
     pub(super) async fn resolve(context: &Context) -> Result<(Query, Source, Extent), Error> {
         let mut form = context.form();
-        let query = Query::read(context.name("topic"), &mut form);
+        let query = Query::read(context, &mut form);
         if let Some((field, error)) = FIELDS.iter().chain(&[""]).find_map(|field| Some((field, form.error(field)?))) {
             return Err(Error::invalid(format!("{field} {error}").trim_start()));
         }
-        let source = Source::of(context, query.isolation)?;
+        let source = Source::of(context, query.isolation, query.view.clone())?;
         let extent = source.extent(query.scope).await?;
         source::check_partition(query.scope.partition, extent.partition_count).map_err(Error::invalid)?;
         Ok((query, source, extent))

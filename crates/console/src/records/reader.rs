@@ -1,7 +1,8 @@
 //! Reads ranges of offsets from the partitions of a topic, one round of Fetch requests at a time.
 //!
 //! The reader knows where each range ends, so it never waits for records. It does not prefetch: its memory is one
-//! round of responses and one decompressed batch. It hides Connect's secrets, so no page, filter or export gets them.
+//! round of responses and one decompressed batch. It hides Connect's secrets and masked fields, so no page, filter or
+//! export gets them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,6 +12,8 @@ use std::time::Duration;
 use types::{ErrorCode, Offset, TopicPartition};
 use vltava_client::{Admin, AdminError, ConsumerError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
+use super::decode::Decoding;
+use super::masking::Mask;
 use crate::connect::RecordMasker;
 
 /// The bytes that one round requests. Each broker may exceed this by one batch.
@@ -76,6 +79,7 @@ pub(super) struct Reader {
     topic: Arc<str>,
     isolation: IsolationLevel,
     masker: RecordMasker,
+    mask: Option<(Mask, Decoding)>,
     /// Whether a secret was hidden in any record so far.
     pub(super) has_masked: bool,
     queue: VecDeque<Pending>,
@@ -87,12 +91,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(admin: Admin, topic: Arc<str>, isolation: IsolationLevel, masker: RecordMasker) -> Reader {
+    pub(super) fn new(admin: Admin, topic: Arc<str>, isolation: IsolationLevel, masker: RecordMasker, mask: Option<(Mask, Decoding)>) -> Reader {
         Reader {
             admin,
             topic,
             isolation,
             masker,
+            mask,
             has_masked: false,
             queue: VecDeque::new(),
             responses: Vec::new(),
@@ -123,6 +128,9 @@ impl Reader {
                 && RecordMasker::may_have_secrets(record)
             {
                 self.has_masked |= Box::pin(self.masker.mask(record)).await;
+            }
+            if let (Event::Record(record), Some((mask, decoding))) = (&mut event, &mut self.mask) {
+                self.has_masked |= Box::pin(mask.apply(decoding, record)).await;
             }
             return Some(event);
         }
@@ -232,7 +240,7 @@ fn skip(pending: &mut Pending, end: Offset, error: &ConsumerError) -> String {
 }
 
 /// The bytes of a record's key, value and headers, and a few for the record itself.
-pub(super) fn size(record: &ConsumerRecord) -> usize {
+pub(crate) fn size(record: &ConsumerRecord) -> usize {
     const OVERHEAD: usize = 8;
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len());
     let headers: usize = record.headers.iter().map(|header| header.key.len() + length(&header.value)).sum();

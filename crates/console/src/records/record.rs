@@ -13,7 +13,8 @@ use super::row::{Detail, Row, Shown};
 use super::slots::{self, Kind};
 use super::source::{self, Scope, Source};
 use super::transactions::Transactions;
-use crate::frame::{Context, Error, Form, Outcome, fmt, url};
+use super::view::{DECODER_FIELDS, View};
+use crate::frame::{Context, Error, Form, Link, Outcome, fmt, url};
 
 const MAX_SHOWN_HEADERS: usize = 200;
 
@@ -26,6 +27,10 @@ struct Page {
     timestamp_type: &'static str,
     leader_epoch: Option<i32>,
     headers: Vec<ShownHeader>,
+    is_masked: bool,
+    /// The list, with the same decoders.
+    #[serde(skip)]
+    list: Link,
     form: Form,
 }
 
@@ -51,6 +56,8 @@ impl Page {
             headers: headers
                 .map(|it| ShownHeader { key: show(Some(&it.key)), value: show(it.value.as_deref()) })
                 .collect(),
+            is_masked: source.view.mask.is_some(),
+            list: source.view.link(""),
             form: form.or("topic", &source.topic),
         }
     }
@@ -71,7 +78,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     context.page(&page.title(), &page)
 }
 
-/// The key (`?part=key`) or the value, as it is stored, except for Connect's secrets.
+/// The key (`?part=key`) or the value, as it is stored, except for Connect's secrets and masked fields.
 pub(super) async fn download(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let (source, record, _) = read(&context).await?;
@@ -87,10 +94,7 @@ pub(super) async fn download(context: Context) -> Outcome {
 /// Sends the same key, value and headers again, with the current time.
 pub(super) async fn resend(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
-    let (source, record, is_masked) = read(&context).await?;
-    if is_masked {
-        return Err(Error::invalid("This record has hidden secrets, so it cannot be sent again. Edit the connector."));
-    }
+    let (source, record) = read_unmasked(&context).await?;
     let mut form = context.form();
     let (topic, partition) = (form.required("topic"), form.number("partition"));
     let partition = partition.or((topic == *source.topic).then_some(record.partition.partition));
@@ -108,13 +112,23 @@ pub(super) async fn resend(context: Context) -> Outcome {
     context.rejected(&page.title(), &page)
 }
 
+/// The record for a copy, which must not have masks in place of its data.
+pub(super) async fn read_unmasked(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
+    match read(context).await? {
+        (source, record, false) => Ok((source, record)),
+        _ => Err(Error::invalid("This record has hidden secrets or masked fields, so it cannot be sent again.")),
+    }
+}
+
 /// The record that the request's path names, and whether secrets in it are hidden.
 async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error> {
     let (Ok(partition), Ok(offset)) = (context.name("partition").parse::<i32>(), context.name("offset").parse::<i64>())
     else {
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
     };
-    let source = Source::of(context, IsolationLevel::ReadUncommitted)?;
+    let mut form = context.form();
+    let source = Source::of(context, IsolationLevel::ReadUncommitted, View::read(context, &mut form))?;
+    DECODER_FIELDS.iter().filter_map(|field| form.error(field)).for_each(|error| context.missing(error));
     let extent = source.extent(Scope { partition: Some(partition), ..Scope::default() }).await?;
     source::check_partition(Some(partition), extent.partition_count).map_err(Error::not_found)?;
     let Some(offsets) = extent.ranges.get(&partition) else {

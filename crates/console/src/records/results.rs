@@ -1,5 +1,7 @@
 //! One page of the list of records, with the links to its neighbours and the progress of its scan.
 
+use std::sync::Arc;
+
 use askama::Template;
 use serde::Serialize;
 
@@ -8,6 +10,7 @@ use super::query::Query;
 use super::row::Row;
 use super::scan::{Direction, Matcher, Scan};
 use super::source::{Extent, Source};
+use super::view::View;
 use crate::frame::{Error, Link, fmt};
 
 const PAGE_SIZE: usize = 50;
@@ -19,9 +22,8 @@ pub(super) const MAX_CURSOR_BYTES: usize = 40_000;
 #[derive(Template, Serialize)]
 #[template(path = "records/results.html")]
 pub(super) struct Results {
-    /// The path of the list.
     #[serde(skip)]
-    path: String,
+    view: Arc<View>,
     rows: Vec<Row>,
     older: Option<Link>,
     newer: Option<Link>,
@@ -90,7 +92,7 @@ impl Pager {
         let onward = if self.direction == Direction::Older { &older } else { &newer };
         let has_time = self.query.scope.since_ms.or(self.query.scope.until_ms).is_some();
         Ok(Results {
-            path: self.query.link.path().to_owned(),
+            view: self.query.view.clone(),
             rows,
             resume: onward.clone().filter(|_| !is_complete),
             has_more: onward.is_some(),

@@ -8,9 +8,10 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use vltava_client::ConsumerRecord;
 
-use super::decode::Decoded;
+use super::decode::{Decoded, Origin};
 use super::time;
 use super::transactions::Mark;
+use super::view::View;
 
 /// How much of a key or a value is shown.
 #[derive(Clone, Copy)]
@@ -33,6 +34,8 @@ impl Detail {
 
 /// JSON is not indented if that could make it longer than this, as deep nesting does.
 const MAX_INDENTED_BYTES: usize = 2 << 20;
+/// How much of a key or a value unfolds in a list.
+const MAX_UNFOLDED_BYTES: usize = 16 << 10;
 const BYTES_PER_DUMP_LINE: usize = 16;
 
 /// A record in a list.
@@ -45,11 +48,19 @@ pub(super) struct Row {
     pub(super) value: Shown,
     pub(super) header_count: usize,
     pub(super) transaction: Mark,
+    /// The fields that the user has chosen.
+    pub(super) columns: Vec<Shown>,
 }
 
 impl Row {
-    pub(super) fn new(record: &ConsumerRecord, transaction: Mark, parts: &[Decoded; 2]) -> Row {
-        Row::with(record, transaction, parts, Detail::CELL)
+    pub(super) fn new(record: &ConsumerRecord, transaction: Mark, parts: &[Decoded; 2], view: &View) -> Row {
+        let mut row = Row::with(record, transaction, parts, Detail::CELL);
+        let parts = [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())];
+        row.key.unfold(parts[0].unwrap_or_default());
+        row.value.unfold(parts[1].unwrap_or_default());
+        let cells = view.columns.iter().map(|(_, column)| column.select(record, parts, Detail::CELL.max_text_bytes));
+        row.columns = cells.map(|cell| Shown::new(cell.as_deref(), &Decoded::default(), Detail::CELL)).collect();
+        row
     }
 
     pub(super) fn with(record: &ConsumerRecord, transaction: Mark, [key, value]: &[Decoded; 2], detail: Detail) -> Row {
@@ -61,6 +72,7 @@ impl Row {
             value: Shown::new(record.value.as_deref(), value, detail),
             header_count: record.headers.len(),
             transaction,
+            columns: Vec::new(),
         }
     }
 
@@ -79,7 +91,7 @@ impl Row {
 /// A key, a value or the value of a header.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Shown {
-    /// `null`, `text`, `JSON`, `binary`, `Avro`, `Protobuf` or `JSON Schema`.
+    /// `null`, `text`, `JSON`, `binary`, `Avro`, `Protobuf`, `JSON Schema`, or the name of a chosen decoder.
     pub(super) format: &'static str,
     pub(super) text: String,
     /// What binary data means if one of Kafka's serializers for numbers has written it, such as `int64 42`.
@@ -91,6 +103,11 @@ pub(super) struct Shown {
     pub(super) schema: Option<String>,
     /// Why it is not decoded, or why it is shown as hex.
     pub(super) reason: Option<String>,
+    #[serde(skip)]
+    pub(super) is_json: bool,
+    /// In a list, the indented JSON or the longer text that the cell unfolds to.
+    #[serde(skip)]
+    pub(super) unfolded: Option<String>,
 }
 
 impl Shown {
@@ -106,7 +123,8 @@ impl Shown {
         match &decoded.outcome {
             None => {}
             Some(Err(reason)) => shown.reason = Some(format!("Not decoded: {reason}.")),
-            Some(Ok((id, schema_type))) => {
+            Some(Ok(Origin::Json(name) | Origin::Text(name))) => shown.format = name,
+            Some(Ok(Origin::Registry(id, schema_type))) => {
                 shown.format = match schema_type {
                     SchemaType::Avro => "Avro",
                     SchemaType::Protobuf => "Protobuf",
@@ -121,6 +139,28 @@ impl Shown {
         shown
     }
 
+    fn unfold(&mut self, bytes: &[u8]) {
+        let Some(text) = printable(bytes).ok().filter(|_| self.is_json || self.is_truncated) else { return };
+        let start = &text[..text.floor_char_boundary(MAX_UNFOLDED_BYTES)];
+        let all = if self.is_json && can_indent(start) { formats::text::indent_json(start) } else { start.to_owned() };
+        let shown = &all[..all.floor_char_boundary(MAX_UNFOLDED_BYTES)];
+        let is_complete = start.len() == text.len() && shown.len() == all.len();
+        self.unfolded = Some(format!("{shown}{}", if is_complete { "" } else { "…\nThe record's page has more." }));
+    }
+
+    /// The text of a cell. JSON gets spaces between its members, so that lines do not break inside a number.
+    pub(super) fn preview(&self) -> String {
+        if !self.is_json {
+            return self.text.clone();
+        }
+        let indented = formats::text::indent_json(&self.text);
+        indented.lines().flat_map(|line| [line.trim_start(), if line.ends_with(',') { " " } else { "" }]).collect()
+    }
+
+    pub(super) fn is_decoded(&self) -> bool {
+        !matches!(self.format, "null" | "text" | "JSON" | "binary")
+    }
+
     pub(super) fn is_null(&self) -> bool {
         self.format == "null"
     }
@@ -130,6 +170,7 @@ impl Shown {
         let start = &text[..text.floor_char_boundary(detail.max_text_bytes)];
         let is_indented = is_json && detail.is_multiline && can_indent(start);
         Shown {
+            is_json,
             format: if is_json { "JSON" } else { "text" },
             text: if is_indented { formats::text::indent_json(start) } else { start.to_owned() },
             is_truncated: start.len() < text.len(),
@@ -181,7 +222,7 @@ pub(super) fn printable(bytes: &[u8]) -> Result<&str, String> {
 }
 
 /// Whether the spaces that indentation adds stay within [`MAX_INDENTED_BYTES`].
-fn can_indent(json: &str) -> bool {
+pub(super) fn can_indent(json: &str) -> bool {
     let (mut depth, mut spaces, mut is_in_string, mut is_escaped) = (0_usize, 0, false, false);
     for byte in json.bytes() {
         match byte {
@@ -198,8 +239,14 @@ fn can_indent(json: &str) -> bool {
     spaces <= MAX_INDENTED_BYTES
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(3 * bytes.len());
+    for byte in bytes {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x} ");
+    }
+    text.pop();
+    text
 }
 
 /// Lines with the position, the bytes in hex, and the bytes as ASCII.

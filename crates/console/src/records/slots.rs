@@ -119,7 +119,7 @@ pub(super) async fn spawn<T: Send + 'static>(
             let _ = finish.send(result);
         })
     };
-    start_thread(Box::new(work))
+    start_thread("console-scan", Box::new(work))
         .map_err(|error| Error::unavailable(format!("Cannot start a thread for the scan: {error}")))?;
     let failure = stream::once(finished).filter_map(|result| {
         ready(result.unwrap_or_else(|_| Err(Error::unavailable("The scan failed. See the node's log."))).err().map(Err))
@@ -127,8 +127,9 @@ pub(super) async fn spawn<T: Send + 'static>(
     Ok(stream::poll_fn(move |context| items.poll_recv(context)).map(Ok).chain(failure).boxed())
 }
 
-fn start_thread(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> std::io::Result<()> {
-    let thread = runtime::spawn_thread("console-scan", || {
+/// Runs work on a thread with the lowest CPU priority.
+pub(crate) fn start_thread(name: &'static str, work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> std::io::Result<()> {
+    let thread = runtime::spawn_thread(name, || {
         if let Err(error) = runtime::lower_thread_priority() {
             tracing::debug!(%error, "cannot lower the priority of a scan");
         }

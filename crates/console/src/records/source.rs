@@ -10,6 +10,7 @@ use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec, PartitionDesc
 
 use super::decode::{Decoding, Registry};
 use super::reader::Reader;
+use super::view::View;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
@@ -22,6 +23,7 @@ pub(super) struct Source {
     pub(super) admin: Admin,
     pub(super) registry: Option<Registry>,
     pub(super) masker: RecordMasker,
+    pub(super) view: Arc<View>,
     pub(super) topic: Arc<str>,
     pub(super) isolation: IsolationLevel,
 }
@@ -73,11 +75,12 @@ impl Failures {
 
 impl Source {
     /// The topic that the request's path names.
-    pub(super) fn of(context: &Context, isolation: IsolationLevel) -> Result<Source, Error> {
+    pub(super) fn of(context: &Context, isolation: IsolationLevel, view: Arc<View>) -> Result<Source, Error> {
         let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
         Ok(Source {
             admin: context.admin(),
             registry,
+            view,
             masker: RecordMasker::new(context),
             topic: context.name("topic").into(),
             isolation,
@@ -85,11 +88,12 @@ impl Source {
     }
 
     pub(super) fn reader(&self) -> Reader {
-        Reader::new(self.admin.clone(), self.topic.clone(), self.isolation, self.masker.clone())
+        let mask = self.view.mask.clone().map(|mask| (mask, Decoding::new(self.registry.clone(), Default::default())));
+        Reader::new(self.admin.clone(), self.topic.clone(), self.isolation, self.masker.clone(), mask)
     }
 
     pub(super) fn decoding(&self) -> Decoding {
-        Decoding::new(self.registry.clone())
+        Decoding::new(self.registry.clone(), self.view.choices.clone())
     }
 
     /// Looks up the offsets of a scope, with at most three requests to each leader. An error is about the whole topic.

@@ -17,6 +17,7 @@ use super::scan::{Direction, Matcher, Scan};
 use super::search;
 use super::slots::{self, Job, Kind, Output};
 use super::source::{Scope, Source};
+use super::view::View;
 use crate::frame::{Context, Error, Link, Outcome, fmt};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +28,7 @@ const MAX_RECORDS_PER_ROUND: usize = 25;
 #[derive(Template)]
 #[template(path = "records/tail.html")]
 struct Round<'a> {
-    path: &'a str,
+    view: &'a View,
     rows: Vec<Row>,
     skipped_offsets: u64,
 }
@@ -63,7 +64,7 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
         scan.failures = extent.failures;
         let has_news = scan.unread() > 0;
         scan.run(MAX_ROUND_DURATION).await;
-        let round = Round { path: query.link.path(), rows: scan.rows().await, skipped_offsets: scan.remaining() };
+        let round = Round { view: &query.view, rows: scan.rows().await, skipped_offsets: scan.remaining() };
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
         let warnings = Some(scan.warnings().join(" "));

@@ -1,15 +1,19 @@
-//! The compatibility check of a new schema. The registry decides, and registers nothing.
+//! The compatibility check of a new schema. It shows the diff, and then offers to register that schema.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use askama::Template;
-use formats::client::{Client, Definition, Reference};
+use formats::client::{Client, Definition, Reference, Version};
 use formats::schema::SchemaType;
 use serde::Serialize;
 
-use crate::frame::{Context, Error, Form, Outcome, url};
+use super::diff::{self, Line};
+use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 
 const TYPES: [(&str, &str); 3] = [("AVRO", "Avro"), ("PROTOBUF", "Protobuf"), ("JSON", "JSON Schema")];
 /// The registry's `error_code` for a schema that it cannot parse.
 const INVALID_SCHEMA: u32 = 42201;
+const SUBJECT_NOT_FOUND: u32 = 40401;
 
 #[derive(Template, Serialize)]
 #[template(path = "schemas/check.html")]
@@ -19,6 +23,13 @@ struct Page {
     /// `None` before the check.
     is_compatible: Option<bool>,
     messages: Vec<String>,
+    /// The changes from the latest version.
+    lines: Vec<Line>,
+    /// Identifies what was checked. Only that is registered.
+    checked: String,
+    /// `None` for a new subject.
+    #[serde(skip)]
+    latest: Option<Version>,
     form: Form,
     /// The choices of what to check against.
     #[serde(skip)]
@@ -30,10 +41,31 @@ impl Page {
         let subject = context.name("subject");
         let (versions, level) =
             tokio::join!(registry.versions(subject, false), super::level(context, registry, Some(subject)));
-        let versions = versions?.into_iter().rev().map(|it| (it.to_string(), format!("Version {it} only")));
+        let (versions, latest) = match versions {
+            Err(formats::Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => (Vec::new(), None),
+            versions => (versions?, Some(registry.version(subject, None, false).await?)),
+        };
+        let versions = versions.into_iter().rev().map(|it| (it.to_string(), format!("Version {it} only")));
         let targets =
             [(String::new(), "What registering would check".to_owned())].into_iter().chain(versions).collect();
-        Ok(Page { subject: subject.to_owned(), level, is_compatible: None, messages: Vec::new(), form, targets })
+        Ok(Page { subject: subject.to_owned(), level, is_compatible: None, messages: Vec::new(), lines: Vec::new(), checked: String::new(), latest, form, targets })
+    }
+
+    /// Checks the form's schema, and returns it if it is compatible.
+    async fn check(&mut self, registry: &Client) -> Option<Definition> {
+        let (definition, version) = (read_definition(&mut self.form), self.form.number("version"));
+        self.form.is_valid().then_some(())?;
+        match registry.check(&self.subject, version, &definition, false).await {
+            Ok(result) => (self.is_compatible, self.messages) = (Some(result.is_compatible), result.messages),
+            Err(formats::Error::Registry { code: INVALID_SCHEMA, message, .. }) => self.form.reject("schema", message),
+            Err(error) => self.form.fail(error),
+        }
+        self.is_compatible?;
+        let old = self.latest.as_ref().map(|it| super::readable(&it.definition)).unwrap_or_default();
+        self.lines = diff::lines(&old, &super::readable(&definition));
+        let checked = (old, definition.schema_type, &definition.schema, &definition.references);
+        self.checked = BuildHasherDefault::<DefaultHasher>::default().hash_one(checked).to_string();
+        self.is_compatible?.then_some(definition)
     }
 
     fn respond(&self, context: &Context) -> Outcome {
@@ -45,22 +77,34 @@ impl Page {
 /// The form starts with the latest version.
 pub(super) async fn show(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
-    let latest = registry.version(context.name("subject"), None, false).await?.definition;
-    let references = latest.references.iter().map(|it| format!("{}={}@{}\n", it.name, it.subject, it.version));
-    let form = Form::default().or("type", latest.schema_type).or("schema", super::readable(&latest));
-    Page::new(&context, &registry, form.or("references", references.collect::<String>())).await?.respond(&context)
+    let mut page = Page::new(&context, &registry, Form::default()).await?;
+    if let Some(Version { definition: latest, .. }) = &page.latest {
+        let references = latest.references.iter().map(|it| format!("{}={}@{}\n", it.name, it.subject, it.version));
+        let form = Form::default().or("type", latest.schema_type).or("schema", super::readable(latest));
+        page.form = form.or("references", references.collect::<String>());
+    }
+    page.respond(&context)
 }
 
 pub(super) async fn submit(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let mut page = Page::new(&context, &registry, context.form()).await?;
-    let (definition, version) = (read_definition(&mut page.form), page.form.number("version"));
-    if page.form.is_valid() {
-        match registry.check(&page.subject, version, &definition, false).await {
-            Ok(result) => (page.is_compatible, page.messages) = (Some(result.is_compatible), result.messages),
-            Err(formats::Error::Registry { code: INVALID_SCHEMA, message, .. }) => page.form.reject("schema", message),
-            Err(error) => page.form.fail(error),
+    page.check(&registry).await;
+    page.respond(&context)
+}
+
+pub(super) async fn register(context: Context) -> Outcome {
+    let registry = super::registry(&context)?;
+    let mut page = Page::new(&context, &registry, context.form()).await?;
+    match page.check(&registry).await {
+        None => page.form.fail("Nothing was registered."),
+        Some(_) if page.form.get("checked") != page.checked => {
+            page.form.fail("The schema or the subject has changed since the check. Review the diff, and register again.");
         }
+        Some(definition) => match registry.register(&page.subject, &definition, false).await {
+            Ok(it) => return context.redirect(super::path(&page.subject), &format!("The schema is registered with id {}.", it.id)),
+            Err(error) => page.form.fail(error),
+        },
     }
     page.respond(&context)
 }

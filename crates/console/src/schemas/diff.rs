@@ -27,7 +27,7 @@ struct Page {
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Line {
+pub(super) enum Line {
     Same(String),
     Added(String),
     Removed(String),
@@ -80,7 +80,7 @@ async fn verdicts(
 }
 
 /// The changes with their context. Empty if the texts are the same.
-fn lines(old: &str, new: &str) -> Vec<Line> {
+pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
     let (edits, mut lines) = (formats::text::diff_lines(old, new, MAX_LINE_PAIRS), Vec::new());
     for (index, (mark, text)) in edits.iter().enumerate() {
         let near = &edits[index.saturating_sub(CONTEXT_LINES)..edits.len().min(index + CONTEXT_LINES + 1)];

@@ -1,7 +1,8 @@
-//! The Schemas pages: subjects, their versions, a diff, and a compatibility check.
+//! The Schemas pages: subjects, their versions, a diff, and the forms that register, configure and delete them.
 
 mod check;
 mod diff;
+mod manage;
 mod subject;
 mod subjects;
 
@@ -9,6 +10,7 @@ use axum::http::StatusCode;
 use formats::client::{Client, Definition};
 use formats::schema::SchemaType;
 
+pub(crate) use self::subjects::show as list;
 use crate::frame::{Context, Error, Route, url};
 
 /// Indentation can make a deeply nested schema many times as long. A longer text is shown as it is stored.
@@ -16,11 +18,17 @@ const MAX_INDENTED_SCHEMA_BYTES: usize = 256 << 10;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/schemas", subjects::show),
+        Route::get("/schemas", list),
         Route::get("/schemas/{subject}", subject::show),
         Route::get("/schemas/{subject}/diff", diff::show),
         Route::get("/schemas/{subject}/check", check::show),
         Route::check("/schemas/{subject}/check", check::submit),
+        Route::change("/schemas/{subject}/register", check::register),
+        Route::get("/schemas/{subject}/manage", manage::show),
+        Route::change("/schemas/{subject}/level", manage::set_subject_level),
+        Route::change("/schemas/{subject}/delete", manage::delete),
+        Route::get("/register-schema", manage::choose_subject),
+        Route::change("/schema-level", manage::set_default_level),
         Route::get("/schema-ids/{id}", subject::show_by_id),
     ]
 }

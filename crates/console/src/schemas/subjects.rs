@@ -1,28 +1,69 @@
-//! The list of subjects. It costs two requests to the registry, however many subjects there are.
+//! The list of all subjects, or of a topic's. The registry gets two requests for each subject on the page.
 
 use askama::Template;
+use formats::client::Client;
+use futures_util::future::join_all;
 use serde::Serialize;
 
+use super::manage::LEVELS;
 use crate::frame::{Context, Listing, Outcome, fmt, url};
+
+const LOOKUPS_AT_ONCE: usize = 10;
 
 #[derive(Template, Serialize)]
 #[template(path = "schemas/subjects.html")]
 struct Page {
+    topic: Option<String>,
     has_registry: bool,
     default_level: Option<String>,
     subjects: Vec<String>,
+    /// In the order of `subjects`.
+    details: Vec<Details>,
     listing: Listing,
 }
 
-pub(super) async fn show(context: Context) -> Outcome {
-    let listing = Listing::new(&context, "name");
-    let mut page = Page { has_registry: false, default_level: None, subjects: Vec::new(), listing };
+#[derive(Default, Serialize)]
+struct Details {
+    schema_type: Option<&'static str>,
+    latest_version: Option<i32>,
+    level: Option<String>,
+}
+
+impl Page {
+    fn is_default(&self, level: &str) -> bool {
+        self.default_level.as_deref() == Some(level)
+    }
+}
+
+pub(crate) async fn show(context: Context) -> Outcome {
+    let (topic, listing) = (crate::topics::scope(&context).await?, Listing::new(&context, "name"));
+    let mut page = Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
     if let Some(registry) = context.registry()? {
-        let (subjects, level) = tokio::join!(registry.subjects(None, false), super::level(&context, &registry, None));
+        let topic = page.topic.as_deref();
+        let (subjects, level) = tokio::join!(registry.subjects(topic, false), super::level(&context, &registry, None));
         let mut subjects = subjects?;
-        subjects.retain(|subject| page.listing.matches(subject));
+        subjects.retain(|subject| page.listing.matches(subject) && topic.is_none_or(|topic| belongs_to(subject, topic)));
         subjects.sort();
         (page.has_registry, page.default_level, page.subjects) = (true, level, page.listing.page_of(subjects));
+        for subjects in page.subjects.chunks(LOOKUPS_AT_ONCE) {
+            let lookups: Vec<_> = subjects.iter().map(|subject| details(&context, &registry, subject)).collect();
+            page.details.extend(join_all(lookups).await);
+        }
     }
     context.page("Schemas", &page)
+}
+
+/// `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`. The name of a record has no hyphen.
+fn belongs_to(subject: &str, topic: &str) -> bool {
+    subject.rsplit_once('-').is_some_and(|(start, _)| start == topic)
+}
+
+async fn details(context: &Context, registry: &Client, subject: &str) -> Details {
+    let latest = context.partial("The latest version", registry.version(subject, None, false).await);
+    let Some(latest) = latest else { return Details::default() };
+    Details {
+        schema_type: Some(super::type_name(latest.definition.schema_type)),
+        latest_version: Some(latest.version),
+        level: super::level(context, registry, Some(subject)).await,
+    }
 }

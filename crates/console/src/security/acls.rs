@@ -77,14 +77,36 @@ impl Entry {
 #[derive(Serialize, Template)]
 #[template(path = "security/acls.html")]
 struct List {
+    topic: Option<String>,
+    #[serde(flatten)]
+    table: AclTable,
+}
+
+pub(crate) async fn list(context: Context) -> Outcome {
+    let topic = crate::topics::scope(&context).await?;
+    let table = AclTable::load(&context, topic.clone().map(|name| (AclResourceType::Topic, name))).await?;
+    context.page("ACLs", &List { topic, table })
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "security/acl-table.html")]
+pub(crate) struct AclTable {
     has_authorizer: bool,
     acls: Vec<Entry>,
     listing: Listing,
+    /// The form for a new ACL of the same resource.
+    #[serde(skip)]
+    create: Option<Link>,
 }
 
-pub(super) async fn list(context: Context) -> Outcome {
-    let mut listing = Listing::new(&context, "principal");
-    let described = match context.admin().describe_acls(&AclFilter::default()).await {
+impl AclTable {
+/// All ACLs, or those that apply to a resource by its name, a prefix or the wildcard.
+pub(crate) async fn load(context: &Context, resource: Option<(AclResourceType, String)>) -> Result<AclTable, Error> {
+    let mut listing = Listing::new(context, "principal");
+    let create = resource.as_ref().map(|(kind, name)| Link::to("security/create-acl").with("resource_type", kind.name()).with("resource", name));
+    let pattern = if resource.is_some() { PatternFilter::Match } else { PatternFilter::Any };
+    let (kind, name) = resource.unzip();
+    let described = match context.admin().describe_acls(&AclFilter { kind, name, pattern, ..AclFilter::default() }).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => None,
         described => Some(described?),
     };
@@ -94,7 +116,8 @@ pub(super) async fn list(context: Context) -> Outcome {
     if listing.sort == "resource" {
         acls.sort_by(|a, b| (a.resource_type, &a.resource).cmp(&(b.resource_type, &b.resource)));
     }
-    context.page("ACLs", &List { has_authorizer: described.is_some(), acls: listing.page_of(acls), listing })
+    Ok(AclTable { has_authorizer: described.is_some(), acls: listing.page_of(acls), listing, create })
+}
 }
 
 #[derive(Serialize, Template)]

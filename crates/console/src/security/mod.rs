@@ -7,6 +7,7 @@ mod users;
 use axum::http::StatusCode;
 use vltava_client::{AdminError, Each};
 
+pub(crate) use self::acls::{AclTable, list as list_acls};
 use crate::frame::{Error, Form, Route};
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -21,17 +21,20 @@ struct Page {
 }
 
 #[derive(Clone, Serialize)]
-struct Entry {
-    key: String,
+pub(crate) struct Entry {
+    pub(crate) key: String,
     /// `None` for a secret and for a key without a value.
-    value: Option<String>,
-    source: &'static str,
+    pub(crate) value: Option<String>,
+    pub(crate) source: &'static str,
     is_set_on_topic: bool,
-    documentation: String,
+    pub(crate) is_set_dynamically: bool,
+    pub(crate) is_sensitive: bool,
+    pub(crate) is_read_only: bool,
+    pub(crate) documentation: String,
 }
 
 impl Entry {
-    fn new(entry: ConfigEntry) -> Entry {
+    pub(crate) fn new(entry: ConfigEntry) -> Entry {
         Entry {
             value: entry.value.filter(|_| !entry.is_sensitive),
             key: entry.name,
@@ -43,12 +46,15 @@ impl Entry {
                 _ => "Default",
             },
             is_set_on_topic: entry.source == ConfigSource::DynamicTopic,
+            is_set_dynamically: matches!(entry.source, ConfigSource::DynamicTopic | ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker),
+            is_sensitive: entry.is_sensitive,
+            is_read_only: entry.is_read_only,
             documentation: entry.documentation.unwrap_or_default(),
         }
     }
 
     /// A time or a size in a larger unit, or nothing.
-    fn readable(&self) -> String {
+    pub(crate) fn readable(&self) -> String {
         match self.value.as_ref().and_then(|value| value.parse::<i64>().ok()) {
             Some(i64::MAX) => "no limit".to_owned(),
             Some(-1) if self.key.starts_with("retention.") => "no limit".to_owned(),

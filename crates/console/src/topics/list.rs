@@ -24,15 +24,26 @@ pub(super) async fn show(context: Context) -> Outcome {
     let (shows_internal, only_unhealthy) = (context.query("internal") == "true", context.query("unhealthy") == "true");
     let selection = DescribeActivityRequest {
         filter: listing.search.as_str().into(),
-        exclude_internal_topics: !shows_internal,
         only_unhealthy_topics: only_unhealthy,
-        ..DescribeActivityRequest::default()
+        ..if shows_internal { DescribeActivityRequest::default() } else { without_internal(&context) }
     };
     let topics = match listing.sort == "name" && !listing.is_descending {
         true => paged_by_brokers(&context, &mut listing, selection).await?,
         false => sorted_here(&context, &mut listing, selection).await?,
     };
     context.page("Topics", &Page { topics, listing, shows_internal, only_unhealthy })
+}
+
+fn without_internal(context: &Context) -> DescribeActivityRequest {
+    let mut request = DescribeActivityRequest { exclude_internal_topics: true, ..DescribeActivityRequest::default() };
+    request.unknown_tags.push(wire::activity_tags::EXCLUDED_TOPICS, context.config().service_topics.join(",").into());
+    request
+}
+
+/// The number of topics that the list has by default.
+pub(crate) async fn count(context: &Context, broker: Option<i32>) -> Option<i32> {
+    let request = DescribeActivityRequest { include_topics: true, limit: 0, ..without_internal(context) };
+    Some(super::only(context.admin().describe_activity(&[broker?], &request).await).ok()?.topic_count)
 }
 
 async fn paged_by_brokers(

@@ -18,20 +18,15 @@ struct Page {
     name: String,
     partitions: usize,
     is_internal: bool,
+    is_of_a_service: bool,
     grow: Form,
     empty: Form,
     delete: Form,
 }
 
-impl Page {
-    fn is_of_a_service(&self) -> bool {
-        ["_schemas", "connect-configs", "connect-offsets", "connect-status"].contains(&self.name.as_str())
-    }
-}
-
 async fn load(context: &Context) -> Result<Page, Error> {
     let topic = describe(context).await?;
-    Ok(Page { name: topic.name, partitions: topic.partitions.len(), is_internal: topic.is_internal, ..Page::default() })
+    Ok(Page { is_of_a_service: context.config().service_topics.contains(&topic.name), name: topic.name, partitions: topic.partitions.len(), is_internal: topic.is_internal, ..Page::default() })
 }
 
 pub(super) async fn show(context: Context) -> Outcome {

@@ -1,6 +1,6 @@
 //! The pages of topics: the list, a topic's partitions and configuration, and the forms that change a topic.
 
-mod configuration;
+pub(crate) mod configuration;
 mod create;
 mod list;
 mod manage;
@@ -10,6 +10,7 @@ mod usage;
 use axum::http::StatusCode;
 use vltava_client::{AdminError, Each, ErrorCode, TopicDescription};
 
+pub(crate) use self::list::count;
 use self::usage::until_visible;
 use crate::frame::{Context, Error, Form, Route, url};
 
@@ -21,6 +22,10 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/topics/{topic}", partitions::show),
         Route::get("/topics/{topic}/config", configuration::show),
         Route::change("/topics/{topic}/config", configuration::submit),
+        Route::get("/topics/{topic}/groups", crate::groups::list),
+        Route::get("/topics/{topic}/connectors", crate::connect::list),
+        Route::get("/topics/{topic}/schemas", crate::schemas::list),
+        Route::get("/topics/{topic}/acls", crate::security::list_acls),
         Route::get("/topics/{topic}/manage", manage::show),
         Route::change("/topics/{topic}/grow", manage::grow),
         Route::change("/topics/{topic}/empty", manage::empty),
@@ -38,6 +43,11 @@ async fn describe(context: &Context) -> Result<TopicDescription, Error> {
     only(context.admin().describe_topics([name]).await).map_err(|error| about_topic(name, error))
 }
 
+/// For a list that is also a tab of a topic: the topic in the path, if there is one. The user must be able to describe it.
+pub(crate) async fn scope(context: &Context) -> Result<Option<String>, Error> {
+    if context.name("topic").is_empty() { Ok(None) } else { Ok(Some(describe(context).await?.name)) }
+}
+
 fn about_topic(name: &str, error: AdminError) -> Error {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException) => {
@@ -48,12 +58,12 @@ fn about_topic(name: &str, error: AdminError) -> Error {
 }
 
 /// The result of a call about one resource.
-fn only<K, V>(results: Each<K, V>) -> Result<V, AdminError> {
+pub(crate) fn only<K, V>(results: Each<K, V>) -> Result<V, AdminError> {
     results.into_values().next().unwrap_or(Err(AdminError::Unanswered("change_a_topic")))
 }
 
 /// Shows the cluster's error beside a field. A missing permission is not the field's fault, and fails the request.
-fn reject(form: &mut Form, field: &str, error: AdminError) -> Result<(), Error> {
+pub(crate) fn reject(form: &mut Form, field: &str, error: AdminError) -> Result<(), Error> {
     let text = match &error {
         AdminError::Refused { message: Some(message), .. } => message.clone(),
         _ => error.to_string(),

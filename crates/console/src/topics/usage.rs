@@ -105,6 +105,7 @@ pub(super) async fn gather(
         }
     }
     topics.values_mut().for_each(|topic| topic.is_partial = topic.offline > 0 || failure.is_some());
+    topics.values_mut().for_each(|topic| topic.is_internal |= context.config().service_topics.contains(&topic.name));
     let total =
         total.ok_or_else(|| failure.unwrap_or_else(|| Error::unavailable("The cluster has no active broker.")))?;
     Ok((topics.into_values().collect(), total))

@@ -19,6 +19,14 @@ pub(crate) const DEFAULT_PORT: u16 = 9080;
 const TRUST_KEYS: [&str; 4] =
     ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
 
+/// The keys that name the topics of this node's services.
+const TOPIC_KEYS: [&str; 4] = [
+    "vltava.registry.kafkastore.topic",
+    "vltava.connect.config.storage.topic",
+    "vltava.connect.offset.storage.topic",
+    "vltava.connect.status.storage.topic",
+];
+
 type Pairs = Vec<(String, String)>;
 
 /// Whether a node without a configuration file runs the console.
@@ -37,6 +45,9 @@ pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
                 set(&mut pairs, key, value);
             }
         }
+        let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
+        let topics: Vec<&str> = topics.filter_map(|key| service.node.explicit(key)).collect();
+        set(&mut pairs, "internal.topics", &topics.join(","));
         let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
         let requires_authentication = config.requires_authentication();
         for (name, listening) in &service.started {

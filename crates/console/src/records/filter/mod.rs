@@ -8,6 +8,7 @@ mod parse;
 mod tests;
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::cmp::Ordering;
 
 use memchr::memmem::Finder;
@@ -109,6 +110,31 @@ impl Filter {
     /// `parts` are the key and the value after decoding.
     pub(super) fn accepts(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         self.conditions.iter().all(|condition| condition.holds(record, parts))
+    }
+}
+
+/// A field of the filter's grammar, as a column of the list.
+pub(super) struct Column(Field);
+
+impl Column {
+    pub(super) fn parse(text: &str) -> Option<Column> {
+        parse::column(text).filter(|field| matches!(field, Field::Part(..) | Field::Header(_))).map(Column)
+    }
+
+    /// The selected values with commas between them, until they exceed `max_bytes`. `None` if there are none.
+    pub(super) fn select(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2], max_bytes: usize) -> Option<Vec<u8>> {
+        let all = RefCell::new(Vec::new());
+        let add = |found: Option<&[u8]>| {
+            all.borrow_mut().extend(b", ".iter().chain(found.unwrap_or(b"null")));
+            all.borrow().len() > max_bytes + 2
+        };
+        match &self.0 {
+            Field::Part(part, path) if path.is_empty() => add(parts[*part]),
+            Field::Part(part, path) => json::any(parts[*part]?, path, &|found: Option<Cow<'_, [u8]>>| add(found.as_deref())),
+            Field::Header(name) => record.headers.iter().any(|it| it.key == name.as_bytes() && add(it.value.as_deref())),
+            _ => false,
+        };
+        all.into_inner().get(2..).map(<[u8]>::to_vec)
     }
 }
 

@@ -46,6 +46,12 @@ pub(super) fn expression(text: &str, reads: &mut [bool; 2]) -> Parsed<Condition>
     if parser.rest.is_empty() { Ok(condition) } else { parser.fail("expected and, or, or the end of the filter") }
 }
 
+/// Parses a field alone.
+pub(super) fn column(text: &str) -> Option<Field> {
+    let mut parser = Parser { text, rest: text, reads: &mut [false; 2], patterns: 0 };
+    parser.field().ok().filter(|_| parser.rest.is_empty())
+}
+
 struct Parser<'a> {
     text: &'a str,
     /// What has not been parsed. It does not start with white space.

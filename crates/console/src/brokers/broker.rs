@@ -1,0 +1,104 @@
+//! One broker: its state, its log directories, and its configuration with the form that changes a dynamic key.
+
+use askama::Template;
+use serde::Serialize;
+use vltava_client::{ConfigChange, ConfigResource, DescribeConfigs, Execution};
+
+use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt};
+use crate::overview::nodes::{self, Node};
+use crate::survey::Survey;
+use crate::topics::configuration::Entry;
+use crate::topics::{only, reject};
+
+const SCOPES: [(&str, &str); 2] = [("broker", "This broker"), ("cluster", "All brokers without a dynamic value of their own")];
+
+#[derive(Serialize, Template)]
+#[template(path = "brokers/broker.html")]
+struct Page {
+    node: Node,
+    directories: Vec<Directory>,
+    entries: Vec<Entry>,
+    listing: Listing,
+    only_dynamic: bool,
+    /// The key that the form changes.
+    #[serde(skip)]
+    edited: Option<Entry>,
+    form: Form,
+}
+
+#[derive(Serialize)]
+struct Directory {
+    path: String,
+    is_offline: bool,
+    is_cordoned: bool,
+    total_bytes: Option<u64>,
+    usable_bytes: Option<u64>,
+}
+
+fn id(context: &Context) -> Result<i32, Error> {
+    context.name("node").parse().map_err(|_| Error::not_found("A broker's id is a number."))
+}
+
+async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, Error> {
+    let (id, survey) = (id(context)?, Survey::take(context, &super::status_request()).await?);
+    let node = nodes::list(&survey, None).into_iter().find(|node| node.id == id);
+    let node = node.ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
+    let mut entries = Vec::new();
+    if node.is_running() {
+        let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
+        let described = only(context.admin().describe_configs([ConfigResource::broker(id)], options).await);
+        entries.extend(context.partial("The configuration", described).into_iter().flatten().map(Entry::new));
+    }
+    let edited = entries.iter().find(|entry| entry.key == edited).cloned();
+    if let Some(entry) = &edited {
+        let scope = if entry.source == "Cluster default" { "cluster" } else { "broker" };
+        form = form.or("value", entry.value.as_deref().unwrap_or_default()).or("scope", scope);
+    }
+    let (mut listing, only_dynamic) = (Listing::new(context, ""), context.query("dynamic") == "true");
+    listing.link = Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
+    entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
+    entries.sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
+    let reported = survey.responses().filter(|(broker, _)| *broker == id).flat_map(|(_, it)| &it.status.log_dirs);
+    let directories = reported.map(|it| Directory {
+        path: it.path.to_string(),
+        is_offline: it.is_offline,
+        is_cordoned: it.is_cordoned,
+        total_bytes: it.total_bytes.try_into().ok(),
+        usable_bytes: it.usable_bytes.try_into().ok(),
+    });
+    Ok(Page { node, directories: directories.collect(), entries: listing.page_of(entries), listing, only_dynamic, edited, form })
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let page = load(&context, context.query("edit"), Form::default()).await?;
+    context.page(&format!("Broker {}", page.node.id), &page)
+}
+
+pub(super) async fn change(context: Context) -> Outcome {
+    let (id, mut form) = (id(&context)?, context.form());
+    let key = form.get("key").to_owned();
+    let (resource, owner) = match form.get("scope") {
+        "cluster" => (ConfigResource::brokers(), "all brokers".to_owned()),
+        _ => (ConfigResource::broker(id), format!("broker {id}")),
+    };
+    // The message has no value, which may be a secret.
+    let (change, done) = match form.is_checked("reset") {
+        true => (ConfigChange::delete(&key), format!("Removed the dynamic value of {key} for {owner}.")),
+        false => (ConfigChange::set(&key, form.raw("value")), format!("Changed {key} for {owner}.")),
+    };
+    // The form does not show a secret, so an untouched one would erase it.
+    if form.is_checked("secret") && !form.is_checked("reset") {
+        form.required("value");
+    }
+    if form.is_valid() {
+        match only(context.admin().alter_configs([(resource, vec![change])], Execution::Apply).await) {
+            Ok(()) => return context.redirect(format!("brokers/{id}"), &done),
+            Err(error) => reject(&mut form, "value", error)?,
+        }
+    }
+    let page = load(&context, &key, form).await?;
+    match page.edited {
+        Some(_) => context.rejected(&format!("Broker {id}"), &page),
+        None => Err(Error::invalid(page.form.error("value").unwrap_or_default())),
+    }
+}

@@ -1,0 +1,108 @@
+//! Turns a goal into moves with the command line's planner, and checks that moves are safe to start.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+use health::finding::{Finding, Severity};
+use health::snapshot::{Partition, Snapshot};
+use planner::placement::{Placement, explain, planner_input, stuck};
+use planner::plan::{self, Move};
+use planner::run::in_progress;
+
+use crate::frame::{Error, Form, fmt};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Goal {
+    Rebalance,
+    Drain(i32),
+    Factor(String, NonZeroUsize),
+    /// Cancel the reassignments in progress.
+    Cancel,
+}
+
+impl Goal {
+    pub(super) fn read(form: &Form) -> Result<Goal, Error> {
+        let goal = match form.get("goal") {
+            "" | "rebalance" => Ok(Goal::Rebalance),
+            "cancel" => Ok(Goal::Cancel),
+            "drain" => form.get("broker").parse().map(Goal::Drain).map_err(|_| "A broker's id is a number."),
+            "factor" => match form.get("factor").parse() {
+                Ok(factor) => Ok(Goal::Factor(form.get("topic").to_owned(), factor)),
+                Err(_) => Err("The replication factor must be a positive number."),
+            },
+            _ => Err("The goal must be rebalance, drain, factor or cancel."),
+        };
+        goal.map_err(Error::invalid)
+    }
+
+    pub(super) fn title(&self) -> String {
+        match self {
+            Goal::Rebalance => "Rebalance the cluster".to_owned(),
+            Goal::Drain(id) => format!("Drain broker {id}"),
+            Goal::Factor(topic, factor) => format!("Set the replication factor of {topic} to {factor}"),
+            Goal::Cancel => "Cancel all reassignments".to_owned(),
+        }
+    }
+
+    pub(super) fn topic(&self) -> Option<&str> {
+        if let Goal::Factor(topic, _) = self { Some(topic) } else { None }
+    }
+
+    /// The moves, and what the operator should know. An error among the findings rejects the plan.
+    pub(super) fn plan(&self, snapshot: &Snapshot, placement: &Placement) -> Result<(Vec<Move>, Vec<Finding>), Error> {
+        let (brokers, mut partitions) = planner_input(snapshot, placement);
+        let mut findings = Vec::from_iter(stuck(snapshot));
+        let planned = match self {
+            Goal::Cancel => {
+                let back = in_progress(snapshot).into_iter().map(|it| Move { from: it.to, to: it.from, ..it });
+                return Ok((back.collect(), Vec::from_iter(snapshot.incompleteness(Severity::Warning))));
+            }
+            Goal::Rebalance => {
+                findings.extend(snapshot.incompleteness(Severity::Warning));
+                plan::plan(&brokers, &partitions, plan::Goal::Rebalance)
+            }
+            Goal::Drain(id) => {
+                snapshot.brokers.get(id).ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
+                findings.extend(snapshot.incompleteness(Severity::Error));
+                plan::plan(&brokers, &partitions, plan::Goal::Drain(*id))
+            }
+            Goal::Factor(topic, factor) => {
+                partitions.retain(|it| *it.key.topic == **topic);
+                partitions.first().ok_or_else(|| Error::not_found(format!("The topic {topic} does not exist.")))?;
+                plan::change_factor(&brokers, &partitions, *factor)
+            }
+        };
+        let moves = planned.map_err(|it| findings.extend(explain(it, &brokers, fmt::bytes))).unwrap_or_default();
+        findings.extend(check(snapshot, &moves));
+        Ok((moves, findings))
+    }
+}
+
+/// What makes these moves unsafe now. They may come from an older snapshot.
+pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
+    let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|it| (&it.key, it)).collect();
+    let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
+        let selected = moves.iter().filter(|it| partitions.get(&it.key).is_some_and(|partition| condition(it, partition)));
+        selected.map(|it| it.key.clone()).collect()
+    };
+    let shrinks = |it: &Move| it.to.len() < it.from.len();
+    let findings = [
+        Finding::error("outdated", "the cluster has changed since the preview")
+            .cause("these partitions have other replicas now, or a target broker is down")
+            .remedy("preview the plan again")
+            .affecting(select(&|it, now| now.target() != it.from || !it.to.iter().all(|id| snapshot.is_alive(*id)))),
+        Finding::error("under-min-isr", "the factor is below min.insync.replicas")
+            .cause("writes with acks=all would be on fewer replicas than the topic requires")
+            .remedy("lower the topic's `min.insync.replicas` first")
+            .affecting(select(&|it, now| shrinks(it) && it.to.len() < now.min_isr)),
+        Finding::error("not-in-isr", "a replica that would stay is not in the ISR")
+            .cause("the plan would delete a complete replica and keep an incomplete one")
+            .remedy("wait until it is in sync, or exclude its broker")
+            .affecting(select(&|it, now| shrinks(it) && !it.to.iter().all(|id| now.isr.contains(id)))),
+        Finding::warning("no-spare-replica", "the topic would tolerate no failure")
+            .cause("with one replica down, writes with acks=all fail")
+            .remedy("keep the factor above `min.insync.replicas`")
+            .affecting(select(&|it, now| shrinks(it) && it.to.len() == now.min_isr)),
+    ];
+    findings.into_iter().flatten().collect()
+}

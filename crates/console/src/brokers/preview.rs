@@ -1,0 +1,164 @@
+//! The preview of a plan, and its start. Plans depend on sizes, which change, so the previewed moves are kept and run.
+
+use std::collections::VecDeque;
+
+use askama::Template;
+use health::snapshot::{Parts, Snapshot};
+use parking_lot::Mutex;
+use planner::placement::Placement;
+use planner::plan::Move;
+use planner::run::{Throttle, in_progress, loads, targets};
+use serde::Serialize;
+use vltava_client::{AdminError, ErrorCode, TopicPartition};
+
+use super::plan::{self, Goal};
+use super::run::{Job, Runs};
+use crate::findings::{Findings, STYLE};
+use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt, url};
+use crate::topics::only;
+
+/// The fields that select a plan. The first three are those of the goal, besides the factor.
+const FIELDS: [&str; 6] = ["goal", "broker", "topic", "factor", "exclude", "ignore_racks"];
+const MAX_PREVIEWS: usize = 16;
+const DEFAULT_THROTTLE_MIB: u32 = 50;
+
+/// The node's recent previews. Only the page that has shown one has its random id.
+#[derive(Default)]
+struct Previews(Mutex<VecDeque<(String, Goal, Vec<Move>)>>);
+
+#[derive(Serialize, Template)]
+#[template(path = "brokers/plan.html")]
+struct Page {
+    title: String,
+    plan: String,
+    findings: Findings,
+    /// The reassignments that are in progress already. The run waits for them.
+    resumed: usize,
+    copied_bytes: u64,
+    deleted_replicas: usize,
+    loads: Vec<Load>,
+    moves: Vec<Row>,
+    listing: Listing,
+    form: Form,
+}
+
+/// Each pair is the value before and after the run.
+#[derive(Serialize)]
+struct Load {
+    broker: i32,
+    replicas: [u64; 2],
+    leaders: [u64; 2],
+    bytes: [u64; 2],
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    from: Vec<i32>,
+    to: Vec<i32>,
+    bytes: u64,
+}
+
+impl Page {
+    fn new(context: &Context, goal: Goal, snapshot: &Snapshot, mut form: Form) -> Result<Page, Error> {
+        let (moves, findings) = goal.plan(snapshot, &placement(snapshot, &mut form))?;
+        let (resumed, mut listing) = (in_progress(snapshot), Listing::new(context, ""));
+        listing.link = FIELDS.iter().fold(Link::to("move-replicas"), |link, field| link.with(field, form.get(field)));
+        let loads = loads(snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
+            broker,
+            replicas: both.map(|it| it.replicas),
+            leaders: both.map(|it| it.leaders),
+            bytes: both.map(|it| it.bytes),
+        });
+        let rows = listing.page_of(moves.iter().collect()).into_iter().map(|it: &Move| Row {
+            topic: it.key.topic.to_string(),
+            partition: it.key.partition,
+            from: it.from.clone(),
+            to: it.to.clone(),
+            bytes: it.bytes,
+        });
+        let page = Page {
+            title: goal.title(),
+            plan: format!("{:x}", u128::from_be_bytes(runtime::random_bytes())),
+            findings: Findings::new(findings),
+            resumed: resumed.len(),
+            copied_bytes: moves.iter().map(Move::copied_bytes).sum(),
+            deleted_replicas: moves.iter().map(|it| it.from.len() + it.added().count() - it.to.len()).sum(),
+            loads: loads.collect(),
+            moves: rows.collect(),
+            listing,
+            form: form.or("goal", "rebalance").or("throttle", DEFAULT_THROTTLE_MIB),
+        };
+        if page.can_start() {
+            let previews = context.shared::<Previews>();
+            let mut previews = previews.0.lock();
+            previews.push_front((page.plan.clone(), goal, moves));
+            previews.truncate(MAX_PREVIEWS);
+        }
+        Ok(page)
+    }
+
+    fn can_start(&self) -> bool {
+        !self.findings.has_error() && self.form.error("exclude").is_none()
+    }
+}
+
+fn placement(snapshot: &Snapshot, form: &mut Form) -> Placement {
+    let ids = form.get("exclude").split([',', ' ']).filter(|id| !id.is_empty());
+    let ids: Option<Vec<i32>> = ids.map(|id| id.parse().ok().filter(|id| snapshot.brokers.contains_key(id))).collect();
+    if ids.is_none() {
+        form.reject("exclude", "Enter the ids of brokers of this cluster, separated by commas.");
+    }
+    Placement { exclude: ids.unwrap_or_default(), ignore_racks: form.is_checked("ignore_racks") }
+}
+
+async fn preview(context: &Context, goal: Goal, form: Form) -> Outcome {
+    let snapshot = Snapshot::read_layout(&context.admin(), goal.topic(), STYLE).await?;
+    let page = Page::new(context, goal, &snapshot, form)?;
+    if page.form.is_valid() { context.page(&page.title, &page) } else { context.rejected(&page.title, &page) }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    preview(&context, Goal::read(&context.form())?, context.form()).await
+}
+
+pub(super) async fn start(context: Context) -> Outcome {
+    check_permission(&context).await?;
+    let (mut form, runs) = (context.form(), context.shared::<Runs>());
+    let (goal, rate) = (Goal::read(&form)?, form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20));
+    let previewed = context.shared::<Previews>().0.lock().iter().find(|it| it.0 == form.get("plan") && it.1 == goal).cloned();
+    if previewed.is_none() {
+        form.fail("The preview has expired, and nothing was changed. Review this one.");
+    }
+    if let Some(topic) = goal.topic() {
+        form.confirm(topic);
+    }
+    let Some((.., mut moves)) = previewed.filter(|_| form.is_valid()) else { return preview(&context, goal, form).await };
+    if goal == Goal::Cancel {
+        runs.interrupt().await;
+    }
+    let parts = Parts { disks: true, broker_configs: true, reassignments: true };
+    let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
+    let (current, mut findings) = goal.plan(&snapshot, &placement(&snapshot, &mut form))?;
+    match goal {
+        Goal::Cancel => moves = current,
+        _ => findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict())),
+    }
+    if let Some(it) = findings.iter().find(|it| it.severity == health::finding::Severity::Error) {
+        form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));
+        return preview(&context, goal, form).await;
+    }
+    runs.start(&context, Job { goal, snapshot, moves, rate })?;
+    context.redirect("operations/reassignments", "")
+}
+
+/// A run continues after its request, and can stop another user's. So the controller authorizes it first: this cancels
+/// the move of a partition that cannot exist, which needs Alter on the cluster and changes nothing.
+async fn check_permission(context: &Context) -> Result<(), AdminError> {
+    let probe = [(TopicPartition::new(types::CONSUMER_OFFSETS, -1), None)];
+    match only(context.admin().alter_partition_reassignments(probe).await) {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+        result => result,
+    }
+}

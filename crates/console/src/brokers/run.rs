@@ -1,0 +1,129 @@
+//! Runs one plan at a time on a thread of its own, with the credentials of the user who has started it.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use health::finding::some_of;
+use health::snapshot::Snapshot;
+use parking_lot::Mutex;
+use planner::plan::Move;
+use planner::run::{self, Observer, Progress, Throttle};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+use vltava_client::{Admin, AdminConfig, AdminError};
+
+use super::plan::Goal;
+use crate::findings::{STYLE, capitalized};
+use crate::frame::{Context, Error};
+
+/// The partitions that are copied at a time, as on the command line.
+const MAX_MOVES: usize = 50;
+
+pub(super) struct Job {
+    pub(super) goal: Goal,
+    pub(super) snapshot: Snapshot,
+    pub(super) moves: Vec<Move>,
+    pub(super) rate: Option<u64>,
+}
+
+/// The latest run of this node. It is shown to users who may list the reassignments.
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct Status {
+    pub(crate) title: String,
+    pub(crate) user: Option<String>,
+    /// `running`, `done`, `interrupted` or `failed`.
+    pub(crate) state: &'static str,
+    /// Each pair is the finished part and the total.
+    pub(crate) moves: (usize, usize),
+    pub(crate) bytes: (u64, u64),
+    pub(crate) work: (u64, u64),
+    /// The cause of a failure, or the latest warning.
+    pub(crate) problem: Option<String>,
+    #[serde(skip)]
+    stop: CancellationToken,
+}
+
+#[derive(Default)]
+pub(crate) struct Runs {
+    status: Mutex<Status>,
+    /// Is held while a plan runs.
+    running: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Runs {
+    pub(crate) fn status(&self) -> Option<Status> {
+        Some(self.status.lock().clone()).filter(|status| !status.state.is_empty())
+    }
+
+    /// Returns when no further move starts. The controller continues those that have started.
+    pub(super) async fn interrupt(&self) {
+        self.status.lock().stop.cancel();
+        drop(self.running.lock().await);
+    }
+
+    pub(super) fn start(self: &Arc<Self>, context: &Context, job: Job) -> Result<(), Error> {
+        let busy = |_| Error::invalid("This node already runs a plan. Wait for it or cancel it, under Operations.");
+        let running = self.running.clone().try_lock_owned().map_err(busy)?;
+        let (runs, client, stop) = (self.clone(), context.client_config(), context.stopped());
+        let (title, user) = (job.goal.title(), context.user().map(str::to_owned));
+        *self.status.lock() = Status { title, user, state: "running", stop: stop.clone(), ..Status::default() };
+        let work = async move || {
+            let result = match Admin::new(AdminConfig::new(client)) {
+                Ok(admin) => stop.run_until_cancelled(job.execute(&admin, &runs)).await,
+                Err(error) => Some(Err(AdminError::Invalid(error.to_string()).into())),
+            };
+            let mut status = runs.status.lock();
+            status.state = match result {
+                None => "interrupted",
+                Some(Ok(())) => "done",
+                Some(Err(run::Error { subject, error })) => {
+                    status.problem = Some(capitalized(&format!("{}: {error}", subject.as_deref().unwrap_or("the run failed"))));
+                    "failed"
+                }
+            };
+            tracing::info!(plan = ?status.title, state = status.state, problem = ?status.problem, "a plan of the console has ended");
+            drop(running);
+        };
+        crate::records::start_thread("console-plan", Box::new(move || work().boxed_local())).map_err(|error| {
+            self.status.lock().state = "failed";
+            Error::unavailable(format!("Cannot start a thread for the plan: {error}"))
+        })
+    }
+}
+
+impl Job {
+    async fn execute(mut self, admin: &Admin, runs: &Runs) -> Result<(), run::Error> {
+        let mut throttle = Throttle::new(&self.snapshot, self.rate);
+        if self.goal == Goal::Cancel {
+            run::cancel(admin, &mut self.moves).await?;
+            return throttle.remove(admin, runs).await;
+        }
+        run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, self.goal == Goal::Rebalance).await?;
+        let Goal::Drain(id) = self.goal else { return Ok(()) };
+        // A broker that is behind on the metadata may still show the old replicas of a moved partition.
+        let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
+        let now = Snapshot::read_layout(admin, None, STYLE).await?;
+        match &now.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key))[..] {
+            [] => Ok(()),
+            added => Err(AdminError::Invalid(format!("broker {id} has received replicas since the preview: {}", some_of(added))).into()),
+        }
+    }
+}
+
+impl Observer for Runs {
+    fn progress(&self, progress: Progress) {
+        let mut status = self.status.lock();
+        if progress.moves.0 > status.moves.0 {
+            status.problem = None;
+        }
+        (status.moves, status.bytes, status.work) = (progress.moves, progress.bytes, progress.work);
+    }
+
+    fn warn(&self, text: &str) {
+        self.status.lock().problem = Some(capitalized(text));
+    }
+
+    fn unreachable(&self, id: i32) {
+        self.warn(&format!("broker {id} does not respond, and the moves to it wait: start it, or cancel them"));
+    }
+}

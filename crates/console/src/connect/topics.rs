@@ -1,0 +1,51 @@
+//! Finds the connectors of a topic: by their configuration, and by the topics that the worker has seen them use.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use regex::RegexBuilder;
+use serde_json::Value;
+
+use super::items;
+use super::status::part;
+use crate::frame::{Connect, Context};
+
+const TOPIC_KEYS: [&str; 4] = ["topics", "topic", "kafka.topic", "errors.deadletterqueue.topic.name"];
+/// The REST API returns the topics of one connector at a time.
+const MAX_LOOKUPS: usize = 256;
+const LOOKUPS_AT_ONCE: usize = 16;
+const MAX_PATTERN_BYTES: usize = 256 << 10;
+
+/// `all` is the response to `GET /connectors?expand=info`.
+pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topic: &str) -> BTreeSet<String> {
+    let (mut found, mut others) = (BTreeSet::new(), Vec::new());
+    for (name, connector) in all.as_object().into_iter().flatten() {
+        match names_topic(&connector["info"]["config"], topic) {
+            true => _ = found.insert(name.clone()),
+            false => others.push(name.clone()),
+        }
+    }
+    if others.len() > MAX_LOOKUPS {
+        context.missing(format!("Beyond the first {MAX_LOOKUPS} connectors, only the configuration was searched."));
+        others.truncate(MAX_LOOKUPS);
+    }
+    for names in others.chunks(LOOKUPS_AT_ONCE) {
+        let lookups: Vec<_> = names.iter().map(|name| part(worker, name, "topics")).collect();
+        let responses = join_all(lookups).await;
+        let has_failed = responses.iter().all(Result::is_err);
+        for (name, response) in names.iter().zip(responses) {
+            let used = context.partial("The topics that connectors have used", response).unwrap_or_default();
+            found.extend(items(&used[name]["topics"]).iter().any(|it| it == topic).then(|| name.clone()));
+        }
+        if has_failed {
+            break;
+        }
+    }
+    found
+}
+
+fn names_topic(config: &Value, topic: &str) -> bool {
+    let mut listed = TOPIC_KEYS.iter().filter_map(|key| config[key].as_str()).flat_map(|list| list.split(','));
+    let compile = |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(MAX_PATTERN_BYTES).build().ok();
+    listed.any(|name| name.trim() == topic) || config["topics.regex"].as_str().and_then(compile).is_some_and(|it| it.is_match(topic))
+}

@@ -1,0 +1,41 @@
+//! The log line for each request that could change something.
+
+use super::request::Visit;
+use super::{Form, Outcome};
+
+/// The fields that name what is changed. Other fields can hold passwords or the content of records.
+const LOGGED_FIELDS: [&str; 14] = [
+    "name", "topic", "partitions", "principal", "permission", "resource", "user", "client-id", "goal", "broker", "factor",
+    "level", "version", "scope",
+];
+const MAX_VALUE_BYTES: usize = 256;
+
+/// Logs when it is dropped, so a request whose browser has left is logged too.
+pub(super) struct Entry<'a> {
+    visit: &'a Visit,
+    user: String,
+    fields: Vec<String>,
+    result: String,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn new(visit: &'a Visit, user: &str, form: &Form) -> Entry<'a> {
+        let names = LOGGED_FIELDS.into_iter().chain(visit.link.path().ends_with("/config").then_some("key"));
+        let fields = names.map(|name| (name, form.get(name))).filter(|(_, value)| !value.is_empty());
+        let fields = fields.map(|(name, value)| format!("{name}={}", &value[..value.floor_char_boundary(MAX_VALUE_BYTES)]));
+        Entry { visit, user: user.to_owned(), fields: fields.collect(), result: "interrupted".to_owned() }
+    }
+
+    pub(super) fn finish(mut self, outcome: &Outcome) {
+        let status = outcome.as_ref().map_or_else(|error| error.status, |response| response.status());
+        self.result = if status.is_redirection() { "done".to_owned() } else { status.as_u16().to_string() };
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let Entry { visit, user, fields, result } = self;
+        let path = format!("{}/{}", visit.root, visit.link.path());
+        tracing::info!(?user, client = %visit.address, ?path, fields = ?fields.join(" "), %result, "a change in the console");
+    }
+}

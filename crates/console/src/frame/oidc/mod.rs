@@ -1,0 +1,159 @@
+//! Single sign-on with OpenID Connect: the authorization code flow with PKCE, and the renewal of tokens.
+//!
+//! The secrets of a sign-on in progress are in a cookie. That binds it to one browser, and the node stores nothing for
+//! unauthenticated visitors.
+
+mod provider;
+mod settings;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::Template;
+use axum::http::StatusCode;
+use axum::response::{Html, IntoResponse, Redirect};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use oauth2::{AuthorizationCode, CsrfToken, PkceCodeChallenge, PkceCodeVerifier, RefreshToken, Scope, TokenResponse};
+use runtime::Clock;
+use serde::{Deserialize, Serialize};
+use vltava_client::ClientConfig;
+
+use self::provider::{Provider, token_error};
+pub(super) use self::settings::{Settings, is_key};
+use super::layout::Head;
+use super::request::{SESSION_COOKIE, SIGN_ON_COOKIE, Visit};
+use super::session::User;
+use super::{Error, Outcome};
+
+pub(super) const CALLBACK: &str = "/login/callback";
+const DISCOVERY_LIFETIME: Duration = Duration::from_mins(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Browsers drop cookies of more than 4 KiB.
+const MAX_NEXT_BYTES: usize = 2500;
+
+#[derive(Deserialize, Serialize)]
+struct Pending {
+    state: String,
+    nonce: String,
+    verifier: String,
+    next: String,
+}
+
+/// A browser sends no `SameSite=Strict` cookie in a chain of redirects from another site, so a page continues it.
+#[derive(Template)]
+#[template(path = "frame/continue.html")]
+struct Continue {
+    head: Head,
+    location: String,
+}
+
+type Discovered = Result<Arc<Provider>, Error>;
+
+/// The last discovery, and when it expires.
+#[derive(Default)]
+struct Discovery(tokio::sync::Mutex<Option<(Discovered, Duration)>>);
+
+async fn provider(visit: &Visit) -> Discovered {
+    let shared = &visit.shared;
+    let settings = shared.config.oidc.as_ref().ok_or_else(|| Error::not_found("Single sign-on is not configured."))?;
+    let discovery = shared.state.get::<Discovery>();
+    let mut last = discovery.0.lock().await;
+    if let Some((found, _)) = last.as_ref().filter(|(_, expiry)| shared.clock.monotonic() < *expiry) {
+        return found.clone();
+    }
+    let found = Provider::discover(settings).await.map(Arc::new);
+    let lifetime = if found.is_ok() { DISCOVERY_LIFETIME } else { RETRY_INTERVAL };
+    *last = Some((found.clone(), shared.clock.monotonic() + lifetime));
+    found
+}
+
+/// Sends the browser to the provider.
+pub(super) async fn start(visit: &Visit) -> Outcome {
+    let provider = provider(visit).await?;
+    let ((challenge, verifier), nonce) = (PkceCodeChallenge::new_random_sha256(), CsrfToken::new_random().into_secret());
+    let (url, state) = provider
+        .client
+        .authorize_url(CsrfToken::new_random)
+        .add_scope(Scope::new("openid".to_owned()))
+        .add_scopes(provider.settings.scopes.iter().cloned().map(Scope::new))
+        .add_extra_param("nonce", nonce.clone())
+        .set_pkce_challenge(challenge)
+        .url();
+    let next = visit.location(Some(visit.query("next")).filter(|it| it.len() <= MAX_NEXT_BYTES).unwrap_or_default());
+    let next = next[visit.shared.config.prefix.len() + 1..].to_owned();
+    let pending = Pending { state: state.into_secret(), nonce, verifier: verifier.into_secret(), next };
+    let mut response = Redirect::to(url.as_str()).into_response();
+    visit.set_cookie(&mut response, SIGN_ON_COOKIE, &URL_SAFE_NO_PAD.encode(serde_json::json!(pending).to_string()));
+    Ok(response)
+}
+
+/// Exchanges the code for tokens, and starts a session if the cluster accepts them.
+pub(super) async fn finish(visit: &Visit) -> Outcome {
+    let (shared, provider) = (&visit.shared, provider(visit).await?);
+    let pending = pending(visit, &provider.settings)?;
+    // A visitor chooses the cookie, so its text must not name a user whose failed logins a success would clear.
+    let attempt = format!("\0{:.32}", pending.state);
+    if !shared.attempts.begin(visit.address, &attempt, shared.clock.monotonic()) {
+        return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
+    }
+    let id = open_session(visit, provider, &pending).await.inspect_err(|error| {
+        tracing::info!(client = %visit.address, reason = ?error.message, "a login to the console failed");
+    })?;
+    shared.attempts.succeed(visit.address, &attempt);
+    let page = Continue { head: Head::new(visit, "Logged in"), location: visit.location(&pending.next) };
+    let mut response = Html(page.render()?).into_response();
+    visit.set_cookie(&mut response, SIGN_ON_COOKIE, "");
+    visit.set_cookie(&mut response, SESSION_COOKIE, &id);
+    Ok(response)
+}
+
+/// The sign-on that this browser has started, if the request is the provider's successful response to it.
+fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
+    let cookie = visit.cookie(SIGN_ON_COOKIE).and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()).unwrap_or_default();
+    let pending = serde_json::from_slice::<Pending>(&cookie).ok().filter(|it| it.state == visit.query("state"));
+    match (pending.filter(|_| ["", &settings.issuer].contains(&visit.query("iss"))), visit.query("error")) {
+        (None, _) => Err(Error::forbidden("This browser did not start this sign-on at this address. Try again.")),
+        (Some(pending), "") => Ok(pending),
+        (_, error) => Err(Error::forbidden(format!("The identity provider rejected the sign-on: {error:.100}."))),
+    }
+}
+
+async fn open_session(visit: &Visit, provider: Arc<Provider>, pending: &Pending) -> Result<String, Error> {
+    let shared = &visit.shared;
+    let request = provider.client.exchange_code(AuthorizationCode::new(visit.query("code").to_owned()));
+    let request = request.set_pkce_verifier(PkceCodeVerifier::new(pending.verifier.clone()));
+    let tokens = request.request_async(&*provider).await.map_err(token_error)?;
+    provider.check(&tokens, &pending.nonce, shared.clock.now_ms()).await?;
+    let user = provider.user(&tokens, &shared.config.client, shared.clock.now_ms()).await?;
+    tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");
+    shared.sessions.open(user, tokens.refresh_token().cloned().map(|token| Renewal { provider, token }))
+}
+
+/// A session's refresh token.
+pub(super) struct Renewal {
+    provider: Arc<Provider>,
+    token: RefreshToken,
+}
+
+impl Renewal {
+    /// Gets a new token after two thirds of the old one's lifetime. It retries during an outage, until it is dropped.
+    pub(super) async fn renew(&mut self, client: &ClientConfig, lifetime: Duration, clock: &Clock) -> Option<User> {
+        tokio::time::sleep(lifetime * 2 / 3).await;
+        loop {
+            match self.attempt(client, clock).await {
+                Err(error) if error.status.is_server_error() => tokio::time::sleep(RETRY_INTERVAL).await,
+                result => return result.inspect_err(|error| tracing::info!(reason = ?error.message, "cannot renew a console session")).ok(),
+            }
+        }
+    }
+
+    async fn attempt(&mut self, client: &ClientConfig, clock: &Clock) -> Result<User, Error> {
+        let request = self.provider.client.exchange_refresh_token(&self.token);
+        let tokens = request.request_async(&*self.provider).await.map_err(token_error)?;
+        if let Some(rotated) = tokens.refresh_token() {
+            self.token = rotated.clone();
+        }
+        self.provider.user(&tokens, client, clock.now_ms()).await
+    }
+}

@@ -1,0 +1,135 @@
+//! The requests to the identity provider: discovery, its keys, and the token endpoint.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use oauth2::basic::{BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType};
+use oauth2::{
+    AsyncHttpClient, AuthType, AuthUrl, ClientId, ClientSecret, EndpointNotSet, EndpointSet, ExtraTokenFields, HttpRequest,
+    HttpResponse, RedirectUrl, RequestTokenError, StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl,
+};
+use security::jwt::{KeySet, SignedRules};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use vltava_client::ClientConfig;
+
+use super::settings::{Settings, secure_url};
+use crate::frame::session::User;
+use crate::frame::{Error, login};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const CLOCK_SKEW: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct IdToken {
+    id_token: Option<String>,
+}
+
+impl ExtraTokenFields for IdToken {}
+
+pub(super) type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
+type Client<Endpoint> = oauth2::Client<
+    BasicErrorResponse, Tokens, BasicTokenIntrospectionResponse, StandardRevocableToken, BasicRevocationErrorResponse,
+    Endpoint, EndpointNotSet, EndpointNotSet, EndpointNotSet, Endpoint,
+>;
+
+pub(super) struct Provider {
+    pub(super) settings: Settings,
+    pub(super) client: Client<EndpointSet>,
+    http: reqwest::Client,
+    keys_url: reqwest::Url,
+}
+
+impl Provider {
+    pub(super) async fn discover(settings: &Settings) -> Result<Provider, Error> {
+        let tls = settings.issuer.starts_with("https:").then(|| vltava_http::peer_tls(&settings.trust, http_client::system_roots));
+        let tls = tls.transpose().map_err(|error| unusable(error.0))?;
+        let http = http_client::Builder::new(tls).timeout(TIMEOUT).build().map_err(unusable)?;
+        let url = format!("{}/.well-known/openid-configuration", settings.issuer.trim_end_matches('/'));
+        let metadata: Value = serde_json::from_slice(&get(&http, &url).await.map_err(unusable)?).map_err(unusable)?;
+        if metadata["issuer"] != settings.issuer {
+            return Err(unusable(format!("its issuer is {}, which differs from oidc.issuer.url", metadata["issuer"])));
+        }
+        let endpoint = |name: &str| {
+            metadata[name].as_str().and_then(secure_url).ok_or_else(|| unusable(format!("its {name} is not an https URL")))
+        };
+        let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
+        let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let mut client = Client::<EndpointNotSet>::new(ClientId::new(settings.client_id.clone()))
+            .set_auth_type(if takes_basic { AuthType::BasicAuth } else { AuthType::RequestBody })
+            .set_auth_uri(AuthUrl::from_url(endpoint("authorization_endpoint")?))
+            .set_token_uri(TokenUrl::from_url(endpoint("token_endpoint")?))
+            .set_redirect_uri(RedirectUrl::from_url(settings.redirect.clone()));
+        if let Some(secret) = &settings.client_secret {
+            client = client.set_client_secret(ClientSecret::new(secret.clone()));
+        }
+        Ok(Provider { settings: settings.clone(), client, http, keys_url: endpoint("jwks_uri")? })
+    }
+
+    /// Validates the ID token of a sign-on (OpenID Connect Core, section 3.1.3.7).
+    pub(super) async fn check(&self, tokens: &Tokens, nonce: &str, now_ms: i64) -> Result<(), Error> {
+        let token = tokens.extra_fields().id_token.as_deref().ok_or_else(|| unusable("it returned no ID token"))?;
+        let keys = KeySet::parse(&get(&self.http, self.keys_url.as_str()).await.map_err(unusable)?).map_err(unusable)?;
+        let Settings { issuer, client_id, .. } = &self.settings;
+        let rules = SignedRules {
+            issuer: issuer.clone(),
+            audiences: vec![client_id.clone()],
+            clock_skew: CLOCK_SKEW,
+            subject_claim: "sub".to_owned(),
+            scope_claim: "scope".to_owned(),
+        };
+        rules.judge(token, &keys, now_ms).map_err(|error| Error::forbidden(format!("The ID token is invalid: {error}.")))?;
+        let claims = login::claims(token).unwrap_or_default();
+        match claims["nonce"] == nonce && claims.get("azp").is_none_or(|party| party == client_id) {
+            true => Ok(()),
+            false => Err(Error::forbidden("The ID token belongs to another sign-on. Try again.")),
+        }
+    }
+
+    /// Authenticates to the cluster with one of the tokens.
+    pub(super) async fn user(&self, tokens: &Tokens, client: &ClientConfig, now_ms: i64) -> Result<User, Error> {
+        let token = match self.settings.uses_id_token {
+            true => tokens.extra_fields().id_token.as_deref().unwrap_or_default(),
+            false => tokens.access_token().secret(),
+        };
+        let user = login::with_token(client, token, now_ms).ok_or_else(|| {
+            Error::forbidden("The token has expired or is not a JWT. For opaque access tokens, set vltava.console.oidc.token=id.")
+        })?;
+        login::verify(user).await?.ok_or_else(|| {
+            Error::forbidden("The cluster did not accept the token. Check the brokers' sasl.oauthbearer.expected.audience and issuer.")
+        })
+    }
+}
+
+impl<'c> AsyncHttpClient<'c> for Provider {
+    type Error = http_client::Error;
+    type Future = BoxFuture<'c, Result<HttpResponse, http_client::Error>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(async move {
+            let mut received = self.http.execute(request.try_into()?).await?;
+            let mut response = HttpResponse::new(http_client::read_body(&mut received, MAX_RESPONSE_BYTES).await?);
+            *response.status_mut() = received.status();
+            *response.headers_mut() = received.headers().clone();
+            Ok(response)
+        })
+    }
+}
+
+async fn get(http: &reqwest::Client, url: &str) -> Result<Vec<u8>, http_client::Error> {
+    http_client::read_body(&mut http.get(url).send().await?.error_for_status()?, MAX_RESPONSE_BYTES).await
+}
+
+pub(super) fn token_error(error: RequestTokenError<http_client::Error, BasicErrorResponse>) -> Error {
+    match error {
+        RequestTokenError::ServerResponse(cause) => Error::forbidden(format!("The identity provider issued no token: {cause}.")),
+        RequestTokenError::Request(cause) => unusable(cause),
+        other => unusable(other),
+    }
+}
+
+fn unusable(cause: impl Display) -> Error {
+    Error::unavailable(format!("Cannot use the identity provider: {cause}."))
+}

@@ -1,0 +1,70 @@
+//! The keys of single sign-on.
+
+use std::net::IpAddr;
+
+use reqwest::Url;
+use vltava_http::{ConfigError, Properties};
+
+use super::CALLBACK;
+use crate::frame::config::{get, invalid};
+
+const KEYS: [&str; 6] = ["oidc.issuer.url", "oidc.client.id", "oidc.client.secret", "oidc.redirect.url", "oidc.scopes", "oidc.token"];
+
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(super) issuer: String,
+    pub(super) client_id: String,
+    pub(super) client_secret: Option<String>,
+    pub(super) redirect: Url,
+    /// Without `openid`.
+    pub(super) scopes: Vec<String>,
+    /// Whether the brokers get the ID token instead of the access token.
+    pub(super) uses_id_token: bool,
+    pub(super) trust: Properties,
+}
+
+pub(crate) fn is_key(key: &str) -> bool {
+    KEYS.contains(&key) || key.starts_with("oidc.ssl.truststore.")
+}
+
+impl Settings {
+    pub(crate) fn read(keys: &Properties) -> Result<Option<Settings>, ConfigError> {
+        if KEYS.iter().all(|key| get(keys, key).is_none()) {
+            return Ok(None);
+        }
+        let required = |key: &str| get(keys, key).ok_or_else(|| ConfigError(format!("single sign-on needs `{key}`")));
+        let (issuer, redirect) = (required("oidc.issuer.url")?, required("oidc.redirect.url")?);
+        secure_url(issuer).ok_or_else(|| invalid("oidc.issuer.url", issuer, "an https URL, or an http URL on loopback"))?;
+        let redirect = Url::parse(redirect).ok().filter(|url| url.path().ends_with(CALLBACK)).ok_or_else(|| {
+            invalid("oidc.redirect.url", redirect, &format!("the console's public URL, followed by {CALLBACK}"))
+        })?;
+        let scopes = get(keys, "oidc.scopes").unwrap_or_default().split([',', ' ']);
+        let trust = keys.iter().filter_map(|(key, value)| Some((key.strip_prefix("oidc.")?.to_owned(), value.clone())));
+        Ok(Some(Settings {
+            issuer: issuer.to_owned(),
+            client_id: required("oidc.client.id")?.to_owned(),
+            client_secret: get(keys, "oidc.client.secret").map(str::to_owned),
+            redirect,
+            scopes: scopes.filter(|scope| !matches!(*scope, "" | "openid")).map(str::to_owned).collect(),
+            uses_id_token: match get(keys, "oidc.token").unwrap_or("access") {
+                "access" => false,
+                "id" => true,
+                text => return Err(invalid("oidc.token", text, "access or id")),
+            },
+            trust: trust.filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
+        }))
+    }
+
+    /// Whether browsers reach the console over HTTPS.
+    pub(crate) fn is_https(&self) -> bool {
+        self.redirect.scheme() == "https"
+    }
+}
+
+/// A URL to which codes and tokens do not cross a network in plain text.
+pub(super) fn secure_url(text: &str) -> Option<Url> {
+    let url = Url::parse(text).ok()?;
+    let host = url.host_str()?.trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    (url.scheme() == "https" || (url.scheme() == "http" && is_loopback)).then_some(url)
+}

@@ -1,0 +1,257 @@
+//! Hides configured fields from chosen principals.
+//!
+//! The reader masks a record before anything else gets it, so filters, columns, downloads and exports see only the
+//! result. In doubt it hides more. Only JSON and the registry's formats are masked field by field, because a user who
+//! chooses the decoder also chooses the names of the fields.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
+use vltava_client::ConsumerRecord;
+use vltava_http::{ConfigError, Properties};
+
+use super::decode::{Decoding, MAX_JSON_BYTES};
+use crate::frame::config::{invalid, list};
+
+const MASK: &str = "[hidden]";
+const SETTINGS: [&str; 4] = ["topics", "fields", "principals", "exempt.principals"];
+/// The members that hold Protobuf fields which the schema does not name.
+const UNNAMED: [&str; 2] = ["@unknown", "@trailing"];
+/// A key or a value with more hidden fields is hidden as a whole.
+const MAX_HIDDEN_FIELDS: usize = 100_000;
+
+/// The keys `masking.NAME.*`.
+#[derive(Clone, Default)]
+pub(crate) struct MaskingRules(Vec<Rule>);
+
+#[derive(Clone)]
+struct Rule {
+    topics: Vec<String>,
+    principals: Vec<String>,
+    exempt: Vec<String>,
+    mask: Mask,
+}
+
+/// What is hidden in one topic from one principal.
+#[derive(Clone, Default)]
+pub(super) struct Mask {
+    /// The paths in the key and in the value. An empty path is the whole.
+    paths: [Vec<Vec<String>>; 2],
+    headers: Vec<String>,
+}
+
+impl MaskingRules {
+    /// A mistake is an error, because a rule without effect would show the data.
+    pub(crate) fn read(keys: &Properties) -> Result<MaskingRules, ConfigError> {
+        let mut names = BTreeSet::new();
+        for key in keys.keys().filter_map(|key| key.strip_prefix("masking.")) {
+            let known = key.split_once('.').filter(|(_, setting)| SETTINGS.contains(setting));
+            let expected = SETTINGS.join(", ");
+            names.insert(known.ok_or_else(|| ConfigError(format!("`masking.{key}` is unknown: after the rule's name, use one of {expected}")))?.0);
+        }
+        names.into_iter().map(|name| Rule::read(keys, name)).collect::<Result<_, _>>().map(MaskingRules)
+    }
+
+    /// Every rule applies to an unknown principal.
+    pub(super) fn mask(&self, topic: &str, principal: Option<&str>) -> Option<Mask> {
+        let applies = |rule: &&Rule| {
+            let is_chosen = |name| (rule.principals.is_empty() || matches(&rule.principals, name)) && !matches(&rule.exempt, name);
+            matches(&rule.topics, topic) && principal.is_none_or(is_chosen)
+        };
+        self.0.iter().filter(applies).map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
+            all.paths.iter_mut().zip(mask.paths).for_each(|(all, paths)| all.extend(paths));
+            all.headers.extend(mask.headers);
+            all
+        })
+    }
+}
+
+impl Rule {
+    fn read(keys: &Properties, name: &str) -> Result<Rule, ConfigError> {
+        let items = |setting: &str, expected: &str, is_valid: &mut dyn FnMut(&str) -> bool| {
+            let key = format!("masking.{name}.{setting}");
+            let items = list(keys, &key);
+            match items.iter().find(|item| !is_valid(item)) {
+                Some(item) => Err(invalid(&key, item, expected)),
+                None if items.is_empty() && !setting.ends_with("principals") => Err(ConfigError(format!("`{key}` is required"))),
+                None => Ok(items.into_iter().map(str::to_owned).collect::<Vec<_>>()),
+            }
+        };
+        let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
+        let mut is_topic = |item: &str| item != ".*" && stem(item).chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        let mut is_principal = |item: &str| item.starts_with("User:") && !stem(item).contains(['*', ';']);
+        let (mut mask, principals) = (Mask::default(), "principals such as User:alice or User:support-*, separated by commas");
+        items("fields", "key, value, a path such as value.card.number, or header.NAME", &mut |field| mask.add(field))?;
+        Ok(Rule {
+            topics: items("topics", "a topic's name, or a prefix followed by *", &mut is_topic)?,
+            principals: items("principals", principals, &mut is_principal)?,
+            exempt: items("exempt.principals", principals, &mut is_principal)?,
+            mask,
+        })
+    }
+}
+
+fn matches(patterns: &[String], name: &str) -> bool {
+    patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
+}
+
+/// `card_number` and `cardNumber` are the same field, as in Protobuf.
+fn normalized(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|it| !matches!(it, '_' | '-')).flat_map(char::to_lowercase)
+}
+
+impl Mask {
+    /// Returns false for an invalid field.
+    fn add(&mut self, field: &str) -> bool {
+        let field = field.replace("[*]", "");
+        let steps: Vec<&str> = field.split('.').collect();
+        match steps[..] {
+            _ if steps.iter().any(|step| step.is_empty() || step.contains(['[', '*', ';'])) => return false,
+            ["header", _, ..] => self.headers.push(steps[1..].join(".")),
+            [part @ ("key" | "value"), ..] => {
+                self.paths[usize::from(part == "value")].push(steps[1..].iter().map(|it| normalized(it).collect()).collect());
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Whether the key and the value are masked.
+    pub(super) fn parts(&self) -> [bool; 2] {
+        self.paths.each_ref().map(|paths| !paths.is_empty())
+    }
+
+    /// Replaces the masked parts with JSON or with the mask. Returns whether the record has changed.
+    pub(super) async fn apply(&self, decoding: &mut Decoding, record: &mut ConsumerRecord) -> bool {
+        let (decoded, mut has_changed) = (decoding.decode(record, self.parts()).await, false);
+        for ((part, decoded), paths) in [&mut record.key, &mut record.value].into_iter().zip(decoded).zip(&self.paths) {
+            let Some(bytes) = decoded.or(part.as_deref()).filter(|_| !paths.is_empty()) else { continue };
+            let masked = Some(mask_json(bytes, paths).map_or(MASK.into(), Bytes::from));
+            has_changed |= masked != *part;
+            *part = masked;
+        }
+        for header in &mut record.headers {
+            if self.headers.iter().any(|name| header.key.eq_ignore_ascii_case(name.as_bytes())) {
+                (header.value, has_changed) = (Some(MASK.into()), true);
+            }
+        }
+        has_changed
+    }
+}
+
+/// `None` if all of it must be hidden.
+fn mask_json(bytes: &[u8], paths: &[Vec<String>]) -> Option<String> {
+    let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_JSON_BYTES && is_container(text))?;
+    let (mut masked, mut copied) = (String::new(), 0);
+    for range in find(text, &Vec::from_iter(paths.iter().map(Vec::as_slice)), false)? {
+        masked.extend([&text[copied..range.start], "\"", MASK, "\""]);
+        copied = range.end;
+    }
+    Some(masked + &text[copied..]).filter(|_| paths.iter().all(|path| !path.is_empty()))
+}
+
+fn is_container(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
+/// The positions of the values to hide, or `None` for invalid JSON. `is_embedded` is set for JSON inside a string.
+fn find(text: &str, paths: &[&[String]], is_embedded: bool) -> Option<Vec<Range<usize>>> {
+    let mut search = Search { scanner: Scanner::new(text, Syntax::Strict, MAX_DEPTH), is_embedded, found: Vec::new() };
+    search.value(paths)?;
+    search.scanner.finish().ok().map(|()| search.found)
+}
+
+struct Search<'a> {
+    scanner: Scanner<'a>,
+    is_embedded: bool,
+    found: Vec<Range<usize>>,
+}
+
+impl Search<'_> {
+    /// `paths` are the steps that are left. Other members may lie between them, such as envelopes and Avro's unions.
+    fn value(&mut self, paths: &[&[String]]) -> Option<()> {
+        let (first, start) = (self.scanner.peek()?, self.scanner.position());
+        let is_hidden = match first {
+            _ if paths.iter().any(|path| path.is_empty()) => self.scanner.skip().map(|_| true).ok()?,
+            b'{' => return self.items(b'}', paths),
+            b'[' => return self.items(b']', paths),
+            b'"' => {
+                let text = self.scanner.string().ok()?;
+                let has_fields = text.trim_start().starts_with(['{', '[', '"']) && text.contains('{');
+                has_fields && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
+            }
+            _ => self.scanner.skip().map(|_| false).ok()?,
+        };
+        self.found.extend(is_hidden.then_some(start..self.scanner.position()));
+        (self.found.len() <= MAX_HIDDEN_FIELDS).then_some(())
+    }
+
+    fn items(&mut self, close: u8, paths: &[&[String]]) -> Option<()> {
+        let mut has_more = self.scanner.open(close).ok()?;
+        while has_more {
+            if close == b']' {
+                self.value(paths)?;
+            } else {
+                let name = self.scanner.name().ok()?;
+                self.value(&Vec::from_iter(paths.iter().map(|path| below(path, &name))))?;
+            }
+            has_more = self.scanner.more(close).ok()?;
+        }
+        Some(())
+    }
+}
+
+/// The steps that are left inside a member. A flattened name such as `card.number` takes several.
+fn below<'a>(path: &'a [String], name: &str) -> &'a [String] {
+    name.split('.').fold(path, |path, piece| match path {
+        _ if UNNAMED.contains(&piece) => &[],
+        [step, rest @ ..] if normalized(piece).eq(step.chars()) => rest,
+        _ => path,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(further: (&str, &str)) -> Result<MaskingRules, ConfigError> {
+        let keys = [("topics", "pay*"), ("fields", "value.card.pin_code"), further];
+        MaskingRules::read(&keys.into_iter().map(|(key, value)| (format!("masking.a.{key}"), value.to_owned())).collect())
+    }
+
+    #[test]
+    fn rules_select_topics_and_principals_and_mistakes_are_errors() {
+        let chosen = rules(("principals", "User:a*")).unwrap();
+        let cases = [("payments", Some("User:al")), ("payments", Some("User:bo")), ("payments", None), ("orders", None)];
+        assert_eq!(cases.map(|(topic, principal)| chosen.mask(topic, principal).is_some()), [true, false, true, false]);
+        for wrong in [("field", "value"), ("fields", "card"), ("fields", "value.a[0]"), ("topics", ""), ("topics", ".*"), ("principals", "al")] {
+            assert!(rules(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn no_generated_wrapping_or_truncation_reveals_a_field() {
+        let [_, paths] = rules(("principals", "")).unwrap().mask("pay", None).unwrap().paths;
+        let random = runtime::Random::seeded(8);
+        let pick = |count: usize| random.next_u64() as usize % count;
+        let wrap = |json: String| {
+            (0..pick(4)).fold(json, |json, _| match pick(4) {
+                0 => format!("[1, {json} ,{json}]"),
+                1 => format!(r#"{{"a": {json}, "a": {json}}}"#),
+                2 => format!(r#"{{"shop.Union":{json}}}"#),
+                _ => serde_json::Value::from(json).to_string(),
+            })
+        };
+        for _ in 0..500 {
+            let name = ["pin_code", "pinCode", r"\u0070in_code", "@unknown"][pick(4)];
+            let card = wrap(format!(r#"{{"{name}":{}}}"#, wrap("4711".to_owned())));
+            let json = format!(r#"{{"total":0.10,"x":{}}}"#, wrap(format!(r#"{{"card":{card}}}"#)));
+            let masked = mask_json(json.as_bytes(), &paths).unwrap();
+            assert!(!masked.contains("4711") && masked.starts_with(r#"{"total":0.10,"#), "{json}");
+            assert!(serde_json::from_str::<serde_json::Value>(&masked).is_ok(), "{json}");
+            assert_eq!(mask_json(&json.as_bytes()[..pick(json.len())], &paths), None, "{json}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Uploaded `.proto` files, which decode records without a registry.
+//!
+//! The node keeps them in memory under a hash of their text. So a link works for everyone who has it, and works again
+//! after the same files are uploaded.
+
+use std::collections::VecDeque;
+use std::sync::LazyLock;
+
+use askama::Template;
+use aws_lc_rs::digest::{SHA256, digest};
+use formats::Codec;
+use formats::schema::{ResolvedReference, Schema, SchemaType};
+use parking_lot::Mutex;
+use regex::Regex;
+use serde::Serialize;
+
+use super::query::Query;
+use super::slots::{self, Kind};
+use super::view::DECODER_FIELDS;
+use super::{row, source};
+use crate::frame::{Context, Form, Link, Outcome, fmt};
+
+/// For all files of one upload together.
+pub(super) const MAX_UPLOAD_BYTES: usize = 256 << 10;
+const MAX_FILES: usize = 32;
+/// The least recently used uploads make room for a new one.
+const MAX_UPLOADS: usize = 64;
+const MAX_KEPT_BYTES: usize = 1 << 20;
+const MAX_LISTED_MESSAGES: usize = 200;
+const TITLE: &str = "Decode with a Protobuf file";
+const PARTS: [(&str, &str); 2] = [("value", "Values"), ("key", "Keys")];
+
+/// The hash, the schema and the size of the text.
+#[derive(Default)]
+pub(super) struct Uploads(Mutex<VecDeque<(String, Schema, usize)>>);
+
+impl Uploads {
+    /// A decoder's name is `HASH.MESSAGE`.
+    pub(super) fn codec(&self, decoder: &str) -> Option<Codec> {
+        let (hash, message) = decoder.split_once('.')?;
+        let mut uploads = self.0.lock();
+        let index = uploads.iter().position(|(known, ..)| known == hash)?;
+        uploads.make_contiguous()[..=index].rotate_right(1);
+        Codec::new(&uploads[0].1, Some(message)).ok()
+    }
+
+    /// The names and labels of this decoder and of the other messages in its file.
+    pub(super) fn options(&self, decoder: &str) -> Vec<(String, String)> {
+        let Some(chosen) = self.codec(decoder).and_then(|codec| codec.message().cloned()) else { return Vec::new() };
+        let mut messages: Vec<_> = chosen.parent_file().messages().take(MAX_LISTED_MESSAGES).collect();
+        if !messages.contains(&chosen) {
+            messages.push(chosen);
+        }
+        let hash = decoder.split('.').next().unwrap_or_default();
+        messages.iter().map(|it| (format!("{hash}.{}", it.full_name()), format!("Protobuf: {}", it.name()))).collect()
+    }
+
+    /// Compiles the files, and returns the name of the decoder. By default that is the first message of a file that no
+    /// other one imports.
+    fn add(&self, mut files: Vec<ResolvedReference>, message: Option<&str>) -> Result<String, String> {
+        let size: usize = files.iter().map(|file| file.text.len()).sum();
+        if size > MAX_UPLOAD_BYTES || files.len() > MAX_FILES {
+            return Err(format!("Upload at most {MAX_FILES} files with {} together.", fmt::bytes(MAX_UPLOAD_BYTES)));
+        }
+        let imported: Vec<String> = files.iter().flat_map(|file| imports(&file.text)).collect();
+        let short_name = message.and_then(|name| name.rsplit('.').next()).unwrap_or_default();
+        files.sort_by_cached_key(|file| {
+            let defines = ["{", " ", "\n"].iter().any(|end| file.text.contains(&format!("message {short_name}{end}")));
+            (defines, !imported.iter().any(|path| is_named(path, file)), file.name.clone())
+        });
+        let (main, mut references) = (files.pop().ok_or("Choose a file, or paste its text.")?, Vec::new());
+        resolve(&main.text, &mut files, &mut references);
+        let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| error.to_string())?;
+        let codec = Codec::new(&schema, message).map_err(|error| error.to_string())?;
+        let texts: Vec<&str> = references.iter().chain([&main]).map(|file| file.text.as_str()).collect();
+        let hash = row::hex(&digest(&SHA256, texts.join("\0").as_bytes()).as_ref()[..16]).replace(' ', "");
+        let mut uploads = self.0.lock();
+        uploads.retain(|(known, ..)| *known != hash);
+        uploads.push_front((hash.clone(), schema, size));
+        while uploads.len() > MAX_UPLOADS || uploads.iter().map(|(.., size)| size).sum::<usize>() > MAX_KEPT_BYTES {
+            uploads.pop_back();
+        }
+        Ok(format!("{hash}.{}", codec.message().map_or("", |message| message.full_name())))
+    }
+}
+
+fn imports(text: &str) -> Vec<String> {
+    static IMPORT: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"import\s*(?:public|weak)?\s*["']([^"']+)"#).expect("a constant pattern"));
+    IMPORT.captures_iter(text).map(|found| found[1].to_owned()).collect()
+}
+
+/// A browser sends a file's name without its directory.
+fn is_named(path: &str, file: &ResolvedReference) -> bool {
+    path.rsplit('/').next() == Some(file.name.as_str()) && !path.starts_with("google/protobuf/")
+}
+
+/// Moves the files that a text imports to `references`, each after its own imports.
+fn resolve(text: &str, files: &mut Vec<ResolvedReference>, references: &mut Vec<ResolvedReference>) {
+    for name in imports(text) {
+        if let Some(index) = files.iter().position(|file| is_named(&name, file)) {
+            let text = files.remove(index).text;
+            resolve(&text, files, references);
+            references.push(ResolvedReference { name, text });
+        }
+    }
+}
+
+#[derive(Template, Serialize)]
+#[template(path = "records/protobuf.html")]
+struct Page {
+    topic: String,
+    /// The list that the user came from.
+    list: Link,
+    form: Form,
+}
+
+impl Page {
+    async fn load(context: &Context) -> Result<Page, crate::frame::Error> {
+        let topic = context.name("topic").to_owned();
+        source::partitions(&context.admin(), &topic).await?;
+        Ok(Page { topic, list: Query::read(context, &mut context.form()).link, form: context.form() })
+    }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    context.page(TITLE, &Page::load(&context).await?)
+}
+
+/// The page's script sends each file as a field `file:NAME`. The field `file:` is pasted text.
+pub(super) async fn upload(context: Context) -> Outcome {
+    let slot = slots::acquire(&context, Kind::Page).await?;
+    let mut page = Page::load(&context).await?;
+    let files = page.form.fields().filter(|(_, text)| !text.trim().is_empty()).filter_map(|(field, text)| {
+        Some(ResolvedReference { name: field.strip_prefix("file:")?.to_owned(), text: text.replace("\r\n", "\n") })
+    });
+    let (files, message, uploads) = (files.collect(), page.form.get("message").to_owned(), context.shared::<Uploads>());
+    let added = tokio::task::spawn_blocking(move || {
+        let _slot = slot;
+        uploads.add(files, Some(message.as_str()).filter(|name| !name.is_empty()))
+    });
+    match added.await.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(decoder) => context.redirect(page.list.with(DECODER_FIELDS[usize::from(page.form.get("part") != "key")], decoder), ""),
+        Err(error) => {
+            page.form.fail(error);
+            context.rejected(TITLE, &page)
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! How a request shows records: decoders, columns and folding from its URL, and the mask of its principal.
+
+use std::sync::Arc;
+
+use super::decoders::{Choice, DECODERS};
+use super::filter::Column;
+use super::masking::Mask;
+use super::protobuf::Uploads;
+use super::row::Row;
+use crate::frame::{Context, Form, Link};
+
+pub(super) const DECODER_FIELDS: [&str; 2] = ["key_as", "value_as"];
+const MAX_COLUMNS: usize = 12;
+
+pub(super) struct View {
+    path: String,
+    decoders: [String; 2],
+    pub(super) choices: [Choice; 2],
+    pub(super) columns: Vec<(String, Column)>,
+    pub(super) is_expanded: bool,
+    pub(super) mask: Option<Mask>,
+}
+
+impl View {
+    /// Reads the form, and records its errors in it.
+    pub(super) fn read(context: &Context, form: &mut Form) -> Arc<View> {
+        let topic = context.name("topic");
+        let mask = context.config().masking.mask(topic, context.principal());
+        let choices = [0, 1].map(|part| match mask.as_ref().is_some_and(|mask| mask.parts()[part]) {
+            // The reader has decoded it.
+            true => Choice::Plain,
+            false => read_choice(context, form, DECODER_FIELDS[part]),
+        });
+        Arc::new(View {
+            path: super::path(topic),
+            decoders: DECODER_FIELDS.map(|field| form.get(field).to_owned()),
+            choices,
+            columns: read_columns(form),
+            is_expanded: form.is_checked("expand"),
+            mask,
+        })
+    }
+
+    /// A link below the topic's list, with the same decoders.
+    pub(super) fn link(&self, rest: &str) -> Link {
+        let link = Link::to(format!("{}{rest}", self.path));
+        DECODER_FIELDS.iter().zip(&self.decoders).fold(link, |link, (field, name)| link.with(field, name))
+    }
+
+    pub(super) fn link_of(&self, row: &Row) -> Link {
+        self.link(&format!("/{}/{}", row.partition, row.offset))
+    }
+
+    /// The decoders to choose from, with the messages of the uploaded files that are in use.
+    pub(super) fn options(&self, context: &Context) -> Vec<(String, String)> {
+        let mut messages = self.decoders.each_ref().map(|name| context.shared::<Uploads>().options(name)).to_vec();
+        messages.dedup();
+        DECODERS.iter().map(|(name, label, _)| (name.to_string(), label.to_string())).chain(messages.concat()).collect()
+    }
+}
+
+fn read_choice(context: &Context, form: &mut Form, field: &str) -> Choice {
+    let built_in = DECODERS.iter().find(|(name, ..)| *name == form.get(field)).map(|(.., choice)| choice.clone());
+    let choice = built_in.or_else(|| context.shared::<Uploads>().codec(form.get(field)).map(Choice::Protobuf));
+    choice.unwrap_or_else(|| {
+        form.reject(field, "This node has no such decoder. If it is a Protobuf file, upload it again.");
+        Choice::Automatic
+    })
+}
+
+fn read_columns(form: &mut Form) -> Vec<(String, Column)> {
+    let names = form.get("columns").split(',').map(str::trim).filter(|name| !name.is_empty()).take(MAX_COLUMNS + 1);
+    let columns: Option<Vec<_>> = names.map(|name| Some((name.to_owned(), Column::parse(name)?))).collect();
+    columns.filter(|columns| columns.len() <= MAX_COLUMNS).unwrap_or_else(|| {
+        form.reject("columns", format!("Enter up to {MAX_COLUMNS} fields, such as value.total, header.source."));
+        Vec::new()
+    })
+}

@@ -1,0 +1,100 @@
+//! The forms that name a new subject, set a compatibility level, and delete versions.
+
+use askama::Template;
+use serde::Serialize;
+
+use crate::frame::{Context, Error, Form, Outcome, fmt, url};
+
+pub(super) const LEVELS: [&str; 7] = ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
+const LEVEL_KEY: &str = "compatibilityLevel";
+
+#[derive(Template, Serialize)]
+#[template(path = "schemas/new.html")]
+struct New {
+    form: Form,
+}
+
+pub(super) async fn choose_subject(context: Context) -> Outcome {
+    super::registry(&context)?;
+    match context.query("subject") {
+        "" => context.page("Register a schema", &New { form: Form::default() }),
+        subject => context.redirect(format!("{}/check", super::path(subject)), ""),
+    }
+}
+
+#[derive(Template, Serialize)]
+#[template(path = "schemas/manage.html")]
+struct Page {
+    subject: String,
+    versions: Vec<i32>,
+    form: Form,
+}
+
+impl Page {
+    async fn load(context: &Context, form: Form) -> Result<Page, Error> {
+        let (registry, subject) = (super::registry(context)?, context.name("subject"));
+        let versions = registry.versions(subject, false).await?;
+        let own = context.partial("The compatibility level", registry.config(Some(subject), false).await).flatten();
+        let level = own.as_ref().and_then(|config| config.get(LEVEL_KEY)?.as_str()).unwrap_or_default();
+        Ok(Page { subject: subject.to_owned(), versions, form: form.or("level", level) })
+    }
+
+    fn levels(&self) -> Vec<(&str, &str)> {
+        [("", "The registry's default")].into_iter().chain(LEVELS.map(|level| (level, level))).collect()
+    }
+
+    fn targets(&self) -> Vec<(String, String)> {
+        let all = ("all".to_owned(), format!("The subject with its {}", fmt::plural(self.versions.len(), "version")));
+        self.versions.iter().rev().map(|it| (it.to_string(), format!("Version {it}"))).chain([all]).collect()
+    }
+}
+
+pub(super) async fn show(context: Context) -> Outcome {
+    let page = Page::load(&context, Form::default()).await?;
+    context.page(&page.subject, &page)
+}
+
+pub(super) async fn set_default_level(context: Context) -> Outcome {
+    set_level(&context, None).await
+}
+
+pub(super) async fn set_subject_level(context: Context) -> Outcome {
+    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    if !context.form().get("level").is_empty() {
+        return set_level(&context, Some(subject)).await;
+    }
+    if let Some(config) = registry.config(Some(subject), false).await?.filter(|it| it.contains_key(LEVEL_KEY)) {
+        // The REST API can only delete a whole configuration.
+        if let Some(key) = config.keys().find(|key| *key != LEVEL_KEY) {
+            return Err(Error::invalid(format!("This would also remove the subject's setting {key}. Choose a level instead.")));
+        }
+        registry.delete_config(Some(subject)).await?;
+    }
+    context.redirect(super::path(subject), "The subject now has the registry's default level.")
+}
+
+async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
+    let level = context.form().get("level").to_owned();
+    let config = serde_json::Map::from_iter([(LEVEL_KEY.to_owned(), level.as_str().into())]);
+    super::registry(context)?.set_config(subject, config).await?;
+    context.redirect(subject.map_or("schemas".to_owned(), super::path), &format!("The compatibility level is now {level}."))
+}
+
+/// A soft delete, so records with these schemas stay readable.
+pub(super) async fn delete(context: Context) -> Outcome {
+    let (registry, subject) = (super::registry(&context)?, context.name("subject"));
+    let mut page = Page::load(&context, context.form()).await?;
+    let version = if page.form.required("version") == "all" { None } else { page.form.number::<i32>("version") };
+    if page.form.confirm(subject) && page.form.is_valid() {
+        let deleted = match version {
+            None => registry.delete_subject(subject, false).await.map(|_| format!("Deleted the subject {subject}.")),
+            _ => registry.delete_version(subject, version, false).await.map(|it| format!("Deleted version {it} of {subject}.")),
+        };
+        match deleted {
+            Ok(message) if version.is_some() && page.versions.len() > 1 => return context.redirect(super::path(subject), &message),
+            Ok(message) => return context.redirect("schemas", &message),
+            Err(error) => page.form.fail(error),
+        }
+    }
+    context.rejected(subject, &page)
+}
