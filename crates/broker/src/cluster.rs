@@ -23,6 +23,7 @@ pub(crate) struct Cluster(Arc<Published>);
 struct Published {
     image: ArcSwap<ClusterImage>,
     offset: Watched<Offset>,
+    announced: Mutex<(Offset, Arc<ClusterImage>)>,
     applying: AtomicI64,
     kraft_version: AtomicI16,
     broker_epoch: AtomicI64,
@@ -37,6 +38,7 @@ impl Cluster {
         Cluster(Arc::new(Published {
             image: ArcSwap::from_pointee(ClusterImage::new()),
             offset: Watched::new(NO_OFFSET),
+            announced: Mutex::new((NO_OFFSET, Arc::default())),
             applying: AtomicI64::new(NO_OFFSET),
             kraft_version: AtomicI16::new(0),
             broker_epoch: AtomicI64::new(-1),
@@ -62,6 +64,11 @@ impl Cluster {
 
     pub(crate) fn begin_applying(&self, offset: Offset) {
         self.0.applying.store(offset, Ordering::Release);
+    }
+
+    /// The published offset with exactly its image.
+    pub(crate) fn announced(&self) -> (Offset, Arc<ClusterImage>) {
+        self.0.announced.lock().clone()
     }
 
     /// Returns when the record at this offset is published.
@@ -134,6 +141,7 @@ impl Cluster {
 
     /// Wakes the tasks that wait for the metadata up to this offset.
     pub(crate) fn announce(&self, offset: Offset) {
+        *self.0.announced.lock() = (offset, self.0.image.load_full());
         self.0.offset.set(offset);
     }
 }

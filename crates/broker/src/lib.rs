@@ -51,7 +51,9 @@ mod tasks;
 mod telemetry;
 mod tier;
 mod topic_client;
+mod wal;
 
 pub use format::{DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers};
 pub use format_scram::scram_user;
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
+pub use wal::{Restore, RestoreError, Restored, RestoredPartition};

@@ -38,6 +38,7 @@ use crate::scrub::Scrubber;
 use crate::share_partitions::SharePartitions;
 use crate::tasks::{self, Watched};
 use crate::telemetry::Telemetry;
+use crate::wal::Wal;
 
 /// A request may wait so long at the most, whatever it says.
 const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3_600);
@@ -95,6 +96,8 @@ pub(crate) struct Broker {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) isr: Arc<IsrManager>,
+    /// Absent without an object store.
+    pub(crate) wal: Option<Arc<Wal>>,
     pub(crate) throttles: Arc<Throttles>,
     /// `replica.selector.class` is Kafka's `RackAwareReplicaSelector`.
     pub(crate) selects_by_rack: bool,

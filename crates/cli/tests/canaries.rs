@@ -46,6 +46,11 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
 }
 
 const CANARIES: &[Canary] = &[
+    // Diskless topics.
+    ("commits-before-upload", "broker", "lib", "simulation::diskless::"),
+    ("uploads-before-metadata", "broker", "lib", "simulation::diskless::restore"),
+    ("sweeps-untiered-records", "broker", "lib", "simulation::diskless::replication"),
+    ("leads-without-rebuild", "broker", "lib", "simulation::diskless::restore"),
     // The log.
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),

@@ -22,5 +22,6 @@ mod memory;
 mod open_files;
 mod proxied;
 mod restart;
+mod restore;
 mod terminal;
 mod transcripts;

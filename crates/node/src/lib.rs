@@ -4,6 +4,7 @@
 pub mod dev;
 pub mod format;
 pub mod registry;
+pub mod restore;
 pub mod serve;
 mod service;
 pub mod store_check;

@@ -117,6 +117,7 @@ const BROKER: Layers = &[
     &["topic_client"],
     &["remote"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
+    &["wal"],
     &["compaction", "mirrors", "publish", "scrub", "share_partitions", "tier"],
     &["node"],
     &["request", "gauges", "http"],
@@ -171,7 +172,7 @@ const COMMANDS: Layers = &[
       "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
 
-const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev"]];
+const NODE: Layers = &[&["format", "restore", "service"], &["registry", "worker"], &["serve"], &["dev"]];
 
 #[rustfmt::skip]
 const KAFKA_TOOLS: Layers = &[

@@ -5,6 +5,7 @@ mod directories;
 mod logins;
 mod messages;
 mod schemas;
+mod wal;
 
 use std::path::Path;
 
@@ -26,6 +27,7 @@ fn main() -> std::io::Result<()> {
         ("schemas", schemas::schemas()),
         ("payloads", schemas::payloads()),
         ("registry_record", schemas::registry_records()),
+        ("wal", wal::seeds()),
     ];
     for (target, seeds) in targets {
         let folder = corpus.join(target);

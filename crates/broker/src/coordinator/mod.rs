@@ -187,6 +187,12 @@ impl GroupCoordinators {
         self.hosts.read().values().for_each(|host| host.tell(Command::TopicsChanged(topics.to_vec())));
     }
 
+    /// The committed offsets in one partition of the topic, if its coordinator is on this node and loaded.
+    pub(crate) fn offset_records(&self, number: i32) -> Option<Vec<::groups::GroupRecord>> {
+        let host = self.hosts.read().get(&number).cloned()?;
+        host.look(|ledger, _| Some(ledger.offset_records()))
+    }
+
     /// Counts the groups of all coordinators.
     pub(crate) fn census(&self) -> Census {
         let mut all = Census::default();

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use tiering::wal::Referral;
 use types::{NO_OFFSET, Offset};
 
 use super::{PartitionRef, Wanted};
@@ -28,6 +29,8 @@ pub(crate) struct Slot {
     /// The high watermark and the log start offset of the last response.
     pub(crate) sent: (Offset, Offset),
     pub(crate) is_active: bool,
+    /// What the last read of a diskless partition adds to the response.
+    pub(crate) referral: Option<Referral>,
 }
 
 /// A follower's fetch session.
@@ -36,6 +39,8 @@ pub(crate) struct ReplicaSession {
     /// 0 if the follower asked for no session.
     pub(crate) id: i32,
     pub(crate) next_epoch: i32,
+    /// The bytes that the follower offers to download from the bucket in this request.
+    pub(crate) download_bytes: Option<u32>,
     pub(crate) changed: Arc<ChangedSlots>,
     numbers: HashMap<PartitionRef, u64>,
     slots: HashMap<u64, Slot>,
@@ -69,7 +74,7 @@ impl ReplicaSession {
             self.next_number += 1;
             let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
             let (subscription, checked, sent) = (None, None, (NO_OFFSET, NO_OFFSET));
-            let new = || Slot { number, key, wanted: wanted.clone(), subscription, checked, sent, is_active: false };
+            let new = || Slot { number, key, wanted: wanted.clone(), subscription, checked, sent, is_active: false, referral: None };
             let slot = self.slots.entry(number).or_insert_with(new);
             // A follower drops the responses that arrive while it changes to a new leader epoch.
             if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {

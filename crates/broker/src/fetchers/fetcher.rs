@@ -14,8 +14,8 @@ use replication::{FetchSession, SessionFetch};
 use types::{ErrorCode, NodeId};
 use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
-use super::{FetcherParts, Followed, Key, Mailbox, messages};
-use crate::partition::{AppendError, Durability, Partition};
+use super::{FetcherParts, Followed, Key, Mailbox, download, messages};
+use crate::partition::{AppendError, Durability, Partition, REFERRAL_TAG};
 use crate::peers::{Address, Connection, PeerError, Role};
 use crate::tasks;
 
@@ -41,6 +41,8 @@ pub(super) struct Fetcher {
     /// Partitions that the follower throttle keeps out of the session, and when they are checked again.
     throttled: BTreeSet<Key>,
     throttled_until: Duration,
+    /// A download has failed, so the leader is asked for the records themselves until then.
+    direct_until: Duration,
     connection: Option<Connection>,
     max_silence: Duration,
     alarm: Arc<tasks::Alarm>,
@@ -69,6 +71,7 @@ impl Fetcher {
             session: FetchSession::default(),
             throttled: BTreeSet::new(),
             throttled_until: Duration::ZERO,
+            direct_until: Duration::ZERO,
             connection: None,
             alarm: Arc::default(),
         }
@@ -203,7 +206,7 @@ impl Fetcher {
             response = self.exchange(&fetch, max_wait) => response?,
             () = overdue => return Err(PeerError::TimedOut),
         };
-        let Some(response) = response else {
+        let Some(mut response) = response else {
             self.connection = None;
             return Ok(());
         };
@@ -221,6 +224,15 @@ impl Fetcher {
                 return Ok(());
             }
             code => return Err(PeerError::Unreachable(format!("the leader returned {code}"))),
+        }
+        let mut _memory = None;
+        if let Some(downloads) = parts.downloads.as_ref().filter(|_| self.mailbox.is_diskless) {
+            let partitions = &self.partitions;
+            let is_complete;
+            (_memory, is_complete) = Box::pin(downloads.resolve(&mut response, |key| partitions.get(&key).map(|it| it.0.log_end()))).await;
+            if !is_complete {
+                self.direct_until = parts.clock.monotonic() + download::DIRECT_AFTER_FAILURE;
+            }
         }
         self.apply(response).await
     }
@@ -251,7 +263,10 @@ impl Fetcher {
         if version < messages::MIN_FETCH_VERSION {
             return Err(PeerError::Unsupported(ApiKey::Fetch));
         }
-        let request = messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
+        let mut request = messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
+        if let Some(downloads) = parts.downloads.as_ref().filter(|_| mailbox.is_diskless && parts.clock.monotonic() >= self.direct_until) {
+            request.unknown_tags.push(REFERRAL_TAG, downloads.max_bytes().to_be_bytes().to_vec().into());
+        }
         connection.send(version, &request).await?;
         let alarm = &self.alarm;
         tokio::select! {
@@ -337,6 +352,7 @@ impl Fetcher {
             tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
         } else {
             partition.append_fetched(*epoch, directory, records, fetched)?;
+            partition.note_stored_end(download::referral(fetched).map_or(types::NO_OFFSET, |it| it.stored_end));
         }
         if must_leave.is_some_and(|before| partition.position(*epoch) == before) {
             Err(PartitionError::NoProgress)

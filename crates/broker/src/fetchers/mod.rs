@@ -1,7 +1,11 @@
 //! Replica fetchers: `num.replica.fetchers` tasks for each broker that leads a partition that this broker follows.
+//! Diskless partitions have one more, so that a download never delays other topics.
 
+mod download;
 mod fetcher;
 mod messages;
+
+pub(crate) use download::Downloads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +30,8 @@ use fetcher::Fetcher;
 
 /// The most fetchers for one leader if `num.replica.fetchers` is not set.
 const MAX_DEFAULT_FETCHERS: usize = 8;
+/// The index of a leader's fetcher for diskless partitions.
+const DISKLESS_FETCHER: u64 = u64::MAX;
 
 /// A partition by topic id and number.
 type Key = (Uuid, i32);
@@ -80,11 +86,14 @@ pub(crate) struct FetcherParts {
     pub(crate) directories: Arc<Directories>,
     pub(crate) metrics: Arc<Replication>,
     pub(crate) throttles: Arc<Throttles>,
+    /// Absent without an object store.
+    pub(crate) downloads: Option<Arc<Downloads>>,
 }
 
 /// What the publisher and one fetcher share.
 #[derive(Debug, Default)]
 struct Mailbox {
+    is_diskless: bool,
     /// Changes that the fetcher has not applied yet; `None` removes a partition.
     changes: Mutex<BTreeMap<Key, Option<Followed>>>,
     changed: Notify,
@@ -159,7 +168,7 @@ fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
 impl Table {
     /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
     fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
-        let assigned = self.assigned.get(key).filter(|it| it.leader == leader).map(|it| &it.mailbox);
+        let assigned = self.assigned.get(key).filter(|it| it.leader == leader && !it.mailbox.is_diskless).map(|it| &it.mailbox);
         let mut of_leader = self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, it)| it);
         assigned.or_else(|| of_leader.find(|it| it.changes.lock().contains_key(key))).cloned()
     }
@@ -182,7 +191,8 @@ impl Fetchers {
         if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
             return;
         }
-        let mailbox = table.current_fetcher(&key, leader).unwrap_or_else(|| self.next_fetcher(&mut table, leader));
+        let current = table.current_fetcher(&key, leader).filter(|_| !partition.is_diskless());
+        let mailbox = current.unwrap_or_else(|| self.next_fetcher(&mut table, leader, partition));
         let followed = (partition.clone(), epoch);
         let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
         if let Some(previous) = table.assigned.insert(key, assigned) {
@@ -193,12 +203,13 @@ impl Fetchers {
 
     /// The leader's next fetcher in round-robin order, started if necessary. The partition number would not spread
     /// the load, because a broker leads every n-th partition of a topic.
-    fn next_fetcher(&self, table: &mut Table, leader: NodeId) -> Arc<Mailbox> {
+    fn next_fetcher(&self, table: &mut Table, leader: NodeId, partition: &Partition) -> Arc<Mailbox> {
         let assignments = table.assignments.entry(leader).or_default();
-        let index = *assignments % table.fetchers_per_leader;
-        *assignments += 1;
+        let is_diskless = partition.is_diskless();
+        let index = if is_diskless { DISKLESS_FETCHER } else { *assignments % table.fetchers_per_leader };
+        *assignments += u64::from(!is_diskless);
         let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
-            let mailbox = Arc::new(Mailbox::default());
+            let mailbox = Arc::new(Mailbox { is_diskless, ..Mailbox::default() });
             self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
             mailbox
         });
@@ -215,15 +226,30 @@ impl Fetchers {
         tracing::info!(fetchers_per_leader = count, "changed the number of replica fetchers");
         let mut all = std::mem::take(&mut table.assigned);
         for (&key, assigned) in &mut all {
-            let mailbox = self.next_fetcher(&mut table, assigned.leader);
-            if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
-                // The leader epoch stays, so it does not keep the previous fetcher from writing.
-                assigned.mailbox.take_away(key);
-                mailbox.post(key, Some(assigned.followed.clone()));
-                assigned.mailbox = mailbox;
-            }
+            self.reassign(&mut table, key, assigned);
         }
         table.assigned = all;
+    }
+
+    /// Moves a partition to another fetcher if `diskless.enable` has changed.
+    pub(crate) fn update_diskless(&self, partition: &Partition) {
+        let (mut table, key) = (self.table.lock(), partition.remote_key());
+        if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != partition.is_diskless())
+            && let Some(mut assigned) = table.assigned.remove(&key)
+        {
+            self.reassign(&mut table, key, &mut assigned);
+            table.assigned.insert(key, assigned);
+        }
+    }
+
+    fn reassign(&self, table: &mut Table, key: Key, assigned: &mut Assigned) {
+        let mailbox = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
+        if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
+            // The leader epoch stays, so it does not keep the previous fetcher from writing.
+            assigned.mailbox.take_away(key);
+            mailbox.post(key, Some(assigned.followed.clone()));
+            assigned.mailbox = mailbox;
+        }
     }
 
     /// Stops fetching a partition.

@@ -64,6 +64,7 @@ impl Printer {
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
             broker.fetch_sessions.print(page);
+            broker.wal.iter().for_each(|wal| wal.print(&all, page));
             broker.remote.iter().for_each(|remote| remote.print(&all, page));
             broker.mirrors.print(page);
             broker.share_partitions.print(page);

@@ -50,6 +50,7 @@ use crate::share_partitions::{SharePartitions, ShareParts};
 use crate::tasks::{self, Group, Watched};
 use crate::telemetry::Telemetry;
 use crate::topic_client::TopicClient;
+use crate::wal::Wal;
 
 /// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
@@ -113,7 +114,7 @@ pub(crate) fn assemble(
         settings,
     };
     let (background, (proposals, isr_changes)) = (Group::default(), mpsc::unbounded_channel());
-    node.broker = node.settings.is_broker().then(|| broker(&node, &peers, &background));
+    node.broker = node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background));
     let failed = node.failed.clone();
     let driver = Driver::open(DriverParts {
         kraft: node.kraft.clone(),
@@ -156,7 +157,7 @@ fn durability(settings: &Settings) -> Durability {
     Durability::named(settings.get_str("vltava.durability"))
 }
 
-fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
+fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
     let partitions = Arc::new(Partitions::with_lease(node.detector.lease.clone()));
     let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
@@ -202,7 +203,9 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
     let remote = node.store.clone().map(|store| {
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone())
     });
+    let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, groups.clone(), disk, background.clone())));
     let fetcher_parts = FetcherParts {
+        downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
         options: FetcherOptions::of(settings),
         clock: clock.clone(),
         durability: durability(settings),
@@ -248,6 +251,7 @@ fn broker(node: &Node, peers: &Peers, background: &Group) -> Broker {
         share_partitions,
         fetchers: Arc::new(Fetchers::new(fetcher_parts, settings, background.clone())),
         isr: Arc::new(isr),
+        wal,
         throttles,
         selects_by_rack: selects_by_rack(settings),
         max_fetch_pause: tasks::millis(settings.get_long("vltava.fetch.pause.max.ms")),
@@ -308,6 +312,7 @@ fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partiti
         transactions: broker.transactions.clone(),
         share_state: broker.persister.coordinators.clone(),
         log_memory: node.memory.logs.clone(),
+        wal: broker.wal.clone(),
     });
     Publisher {
         node: node.id,

@@ -102,6 +102,7 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     broker.scrubber.start();
+    broker.wal.iter().for_each(|wal| wal.start());
     group.spawn(moves::keep_reported(broker.moves.clone()));
     group.spawn(broker.mirrors.clone().run());
     let (directories, all_moves) = (node.directories.clone(), broker.moves.clone());

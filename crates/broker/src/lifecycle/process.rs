@@ -16,6 +16,8 @@ use crate::tasks::{self, BoxFuture, Group};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
+/// A diskless partition gets this much more, for an upload and a download.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Produce requests wait at most this long for the new leaders.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a handover the broker keeps serving for this long, so that clients get leader hints instead of a disconnect.
@@ -129,6 +131,9 @@ impl Process {
             listeners.close(Role::Broker).await;
         }
         broker.moves.stop().await;
+        if let Some(wal) = broker.wal.as_ref().filter(|_| node.cluster.image().is_active(node.id)) {
+            wal.flush().await;
+        }
         if node.cluster.broker_epoch() >= 0 {
             tasks::timeout(HANDOVER_TIMEOUT, moves::report_now(&broker.moves)).await;
             self.heartbeats.stop().await;
@@ -156,6 +161,7 @@ async fn hand_over(node: &Node, broker: &Broker) {
     broker.handing_over.set(true);
     let deadline = tasks::now() + CATCH_UP_TIMEOUT;
     for partition in &led {
+        let deadline = if partition.is_diskless() { deadline + UPLOAD_TIMEOUT } else { deadline };
         partition.wait_until(deadline, || (partition.high_watermark() >= partition.log_end()).then_some(())).await;
     }
     let release = async {

@@ -13,6 +13,8 @@ pub(crate) struct Activity {
     pub(super) lease: Arc<super::Lease>,
     /// A follower of this broker may be behind.
     pub(crate) lag: Flag,
+    /// The diskless partitions that have new records.
+    pub(crate) uploads: super::Uploads,
     /// A high watermark may have moved.
     pub(crate) high_watermarks: Flag,
     /// A topic may have `flush.ms` or `flush.messages`.

@@ -19,6 +19,9 @@ pub(crate) enum AppendError {
     /// Another node leads.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
+    /// A diskless partition has exceeded `vltava.diskless.backlog.ms`.
+    #[error("uploads to the object store are too far behind; run `vltava store check`, or set vltava.diskless.direct=auto")]
+    UploadBacklog,
     /// `min.insync.replicas` is not met.
     #[error("the ISR has {in_sync} replica(s), but {required} are required")]
     NotEnoughReplicas {
@@ -36,7 +39,7 @@ impl AppendError {
             AppendError::Storage(error) => error.code(),
             AppendError::Mirrored(_) => ErrorCode::PolicyViolation,
             AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
-            AppendError::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
+            AppendError::NotEnoughReplicas { .. } | AppendError::UploadBacklog => ErrorCode::NotEnoughReplicas,
         }
     }
 

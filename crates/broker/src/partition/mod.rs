@@ -8,6 +8,7 @@
 mod acknowledge;
 mod activity;
 mod commit_waiters;
+mod diskless;
 mod durability;
 mod errors;
 mod follow;
@@ -18,6 +19,7 @@ mod mirror;
 mod placement;
 mod produce;
 mod read;
+mod rebuild;
 mod registry;
 mod replica_fetches;
 mod role;
@@ -28,6 +30,7 @@ mod waiters;
 
 pub(crate) use acknowledge::Unacknowledged;
 pub(crate) use activity::Activity;
+pub(crate) use diskless::{REFERRAL_TAG, Run, Uploads};
 pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
 pub(crate) use integrity::Awaited;
@@ -81,6 +84,7 @@ pub(crate) struct Partition {
     write_gate: Mutex<()>,
     role: Mutex<Role>,
     placement: placement::Placement,
+    diskless: diskless::Diskless,
     mirroring: mirror::Mirroring,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
@@ -124,6 +128,7 @@ impl Partition {
             write_gate: Mutex::default(),
             role: Mutex::new(Role::Follower { leader: NO_NODE, epoch: NO_EPOCH, last_term: None }),
             placement: placement::Placement::default(),
+            diskless: diskless::Diskless::default(),
             mirroring: mirror::Mirroring::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),

@@ -155,7 +155,7 @@ impl Partition {
         let (header, repacked, size) = (*append.batch.header(), append.batch.is_repacked(), append.batch.size());
         self.with_patience(|| {
             let _gate = self.lock_write_gate();
-            let led = self.term_to_append(term, needs_isr);
+            let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_upload(size).map(|()| led));
             let (term, epoch) =
                 led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
             self.check_not_mirrored()?;

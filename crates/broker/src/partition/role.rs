@@ -74,9 +74,14 @@ impl Partition {
         let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
-        *role = Role::Leader(term, Box::new(Leader::new(view, end, committed, self.rules.load().min_in_sync, now)));
+        let released = self.begin_uploads(view.epoch, view.is_recovering).unwrap_or(end);
+        let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
+        *role = Role::Leader(term, Box::new(leader));
         drop((role, gate));
         self.change_leader(|leader| Some(leader.high_watermark()));
+        if self.is_diskless() {
+            self.resume_uploads();
+        }
         self.isr_changed();
         new_term
     }
@@ -108,6 +113,7 @@ impl Partition {
             Role::Follower { last_term, .. } => (false, *last_term),
         };
         *role = Role::Follower { leader, epoch, last_term };
+        self.end_uploads();
         drop((role, gate));
         self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
@@ -161,9 +167,16 @@ impl Partition {
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub(crate) fn log_has_grown(&self, readers: &Precedence) {
         self.log.record_end();
+        if !self.queue_upload() {
+            self.replicate(readers);
+        }
+    }
+
+    /// Offers the followers all records that do not wait for an upload.
+    pub(super) fn replicate(&self, readers: &Precedence) {
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
-                leader.local_end(self.log.log_end_offset(), || self.context.clock.monotonic());
+                leader.local_end(self.released_end(), || self.context.clock.monotonic());
                 let has_moved = self.log.advance_high_watermark(leader.high_watermark());
                 if has_moved {
                     self.waiters.wake_first(readers);

@@ -27,6 +27,7 @@ use crate::live_config::LiveConfig;
 use crate::moves;
 use crate::partition::{Partition, PartitionContext, Partitions};
 use crate::quotas::Throttles;
+use crate::wal::Wal;
 
 /// Applies metadata images to a broker.
 pub(crate) struct ReplicaPublisher {
@@ -41,6 +42,7 @@ pub(crate) struct ReplicaPublisher {
     pub(crate) transactions: Arc<TransactionCoordinators>,
     pub(crate) share_state: Arc<ShareCoordinators>,
     pub(crate) log_memory: LogMemory,
+    pub(crate) wal: Option<Arc<Wal>>,
 }
 
 impl ReplicaPublisher {
@@ -87,7 +89,7 @@ impl ReplicaPublisher {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
                 is_report_due |= self
-                    .update_topic(topic, &change.partitions, before, || self.topic_config(&topic.name, &live, image));
+                    .update_topic(image, topic, &change.partitions, before, || self.topic_config(&topic.name, &live, image));
             }
         }
         // The first image has opened every partition with its configuration.
@@ -152,6 +154,7 @@ impl ReplicaPublisher {
     /// Returns true if the controller must be told the log directory of one of the replicas.
     fn update_topic(
         &self,
+        image: &ClusterImage,
         topic: &TopicImage,
         numbers: &[i32],
         before: Option<&TopicImage>,
@@ -200,7 +203,7 @@ impl ReplicaPublisher {
             known.remove(&removed);
             self.delete(removed);
         }
-        changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration));
+        changed.iter().for_each(|(partition, registration)| self.change_role(partition, registration, image));
         changed
             .iter()
             .any(|(it, registration)| moves::assignment_due(&self.directories, self.node, it, registration).is_some())
@@ -224,7 +227,9 @@ impl ReplicaPublisher {
                     tracing::info!(%partition, "fetching an offline replica again from its leader");
                     partition.await_first_fetch();
                 }
-                Some(Arc::new(partition))
+                let partition = Arc::new(partition);
+                self.set_diskless(&partition, config);
+                Some(partition)
             }
             // The first attempt has logged the reason.
             Err(_) if is_retry => None,
@@ -235,33 +240,51 @@ impl ReplicaPublisher {
         }
     }
 
-    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage) {
+    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage, image: &ClusterImage) {
         partition.set_placement(self.node, Some(registration));
         self.directories.at(partition.directory()).into_iter().for_each(|it| partition.rewind_mirrored(it));
         if is_electable(registration, self.node) {
             self.directories.replaced.remove(partition.log().partition());
         }
         if registration.leader != self.node {
+            if registration.has_leader() && partition.is_in_isr() {
+                partition.confirm();
+            }
             return self.follow(partition, registration.leader, registration.leader_epoch);
         }
         self.fetchers.remove(partition);
-        let new_term = partition.become_leader(LeaderView {
+        let view = LeaderView {
             node: self.node,
             epoch: registration.leader_epoch,
             replicas: registration.replicas.clone(),
             in_sync: registration.isr.clone(),
             partition_epoch: registration.partition_epoch,
             is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,
-        });
-        match (partition.topic_name(), new_term) {
-            (CONSUMER_OFFSETS, Some(term)) => self.groups.lead(partition.clone(), term),
-            (TRANSACTION_STATE, Some(term)) => self.transactions.lead(partition.clone(), term),
-            (SHARE_GROUP_STATE, Some(term)) => self.share_state.lead(partition.clone(), term),
+        };
+        let (groups, transactions, share_state) = (self.groups.clone(), self.transactions.clone(), self.share_state.clone());
+        let led = partition.clone();
+        let lead = move || match (led.topic_name(), led.become_leader(view)) {
+            (CONSUMER_OFFSETS, Some(term)) => groups.lead(led.clone(), term),
+            (TRANSACTION_STATE, Some(term)) => transactions.lead(led.clone(), term),
+            (SHARE_GROUP_STATE, Some(term)) => share_state.lead(led.clone(), term),
             _ => {}
+        };
+        match &self.wal {
+            Some(wal) => wal.lead_after_rebuild(partition, registration, image, Box::new(lead)),
+            None => lead(),
+        }
+    }
+
+    fn set_diskless(&self, partition: &Arc<Partition>, config: &TopicConfig) {
+        let mode = config.tier.remote.diskless.then_some(config.tier.remote.direct);
+        if partition.direct_mode() != mode {
+            partition.set_diskless(mode, crate::tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
+            self.fetchers.update_diskless(partition);
         }
     }
 
     fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
+        self.wal.iter().for_each(|wal| wal.cancel_rebuild(partition));
         match (partition.become_follower(leader, epoch), partition.topic_name()) {
             (true, CONSUMER_OFFSETS) => self.groups.resign(partition.number()),
             (true, TRANSACTION_STATE) => self.transactions.resign(partition.number()),
@@ -309,6 +332,7 @@ impl ReplicaPublisher {
             for partition in topic.partitions() {
                 partition.set_rules(config.rules.clone());
                 partition.log().update_options(config.options.clone());
+                self.set_diskless(&partition, &config);
                 partition.set_tier_rules(config.tier);
                 config.apply_throttles(&partition);
             }

@@ -15,6 +15,7 @@ mod clients;
 mod connection;
 mod damage;
 mod disasters;
+mod diskless;
 pub(crate) mod executor;
 mod faults;
 mod history;

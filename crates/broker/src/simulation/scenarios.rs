@@ -47,7 +47,7 @@ fn place() -> Place {
     (TOPIC.to_owned(), 0)
 }
 
-fn batch(value: &str) -> Bytes {
+pub(super) fn batch(value: &str) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     builder.append(1_780_000_000_000, None, Some(value.as_bytes()), &[]);
     builder.build().unwrap()

@@ -5,6 +5,7 @@
 //! fetch ends soon after any change of the metadata. If the follower's metadata is ahead of this broker's, the
 //! response waits briefly for the metadata, because Apache Kafka's followers back off for a second after an error. No
 //! client quota applies. The leader throttle delays the records of throttled replicas for followers outside the ISR.
+//! For a diskless partition, a follower that offers to download gets references to WAL objects instead of records.
 //! Authorization: ClusterAction on the cluster, checked by `fetch.rs`.
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::fetch::{self, Found, Slices};
 use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use crate::node::Node;
-use crate::partition::{ChangedSlots, PURGED_OFFSET_TAG, Partition, ReadError};
+use crate::partition::{ChangedSlots, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
 use crate::peers::SOFTWARE_NAME;
 use crate::quotas::Throttle;
 use crate::request::{Context, Outcome};
@@ -54,6 +55,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let max_bytes = request.max_bytes.min(node.broker().max_fetch_bytes).max(0) as u32;
     let min_bytes = request.min_bytes.max(0) as usize;
     let (max_wait, is_full) = (tasks::millis(request.max_wait_ms).min(fetch::LONGEST_WAIT), request.session_epoch <= 0);
+    session.download_bytes = download_offer(node, follower, &request);
     drop(request);
 
     let (arrivals, began) = (context.session.arrivals(), tasks::now());
@@ -127,6 +129,14 @@ fn open_session(context: &Context, request: &FetchRequest) -> Result<(ReplicaSes
     if fetch::are_too_many(context, session.len()) { Err(ErrorCode::InvalidRequest) } else { Ok((session, withdrawn)) }
 }
 
+/// The bytes that the follower can download. Within a rack, sending the records is cheaper.
+fn download_offer(node: &Node, follower: NodeId, request: &FetchRequest) -> Option<u32> {
+    let (_, bytes) = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == REFERRAL_TAG)?;
+    let image = node.cluster.image();
+    let [own, other] = [node.id, follower].map(|id| image.broker(id).and_then(|it| it.rack.as_ref()));
+    bytes.first_chunk().copied().map(u32::from_be_bytes).filter(|_| own.is_none() || own != other)
+}
+
 /// One read of all active slots.
 #[derive(Default)]
 struct Pass {
@@ -160,6 +170,8 @@ fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
 }
 
 fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch, max_bytes: u32) -> Pass {
+    let mut download = session.download_bytes;
+    let _whole_objects = download.map(|_| node.broker().partitions.activity().uploads.releasing.read());
     session.take_changes();
     let (mut pass, changed) = (Pass::default(), session.changed.clone());
     session.each_active(|slot| {
@@ -167,9 +179,14 @@ fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch,
         let read = check(node, slot, &changed, fetch).and_then(|_| {
             let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
             let is_throttled = is_throttled(partition, fetch.node);
-            let may_read = !is_throttled || pass.has_allowance(&node.broker().throttles.leader, node.clock.monotonic());
-            let (room, at_least_one) = if may_read { (room, pass.bytes == 0) } else { (0, false) };
             let (epoch, offset) = (slot.wanted.current_leader_epoch, slot.wanted.fetch_offset);
+            let download = download.as_mut().filter(|_| !is_throttled && partition.purged_above(offset).is_none());
+            let sends_records;
+            (slot.referral, sends_records) = partition.refer(offset, download).unzip();
+            pass.is_urgent |= has_references(slot);
+            let may_read = sends_records != Some(false)
+                && (!is_throttled || pass.has_allowance(&node.broker().throttles.leader, node.clock.monotonic()));
+            let (room, at_least_one) = if may_read { (room, pass.bytes == 0) } else { (0, false) };
             let read = partition.read_for_follower(epoch, offset, room, at_least_one)?;
             pass.throttled_bytes += read.slice.as_ref().filter(|_| is_throttled).map_or(0, |it| it.length as usize);
             Ok(read)
@@ -195,6 +212,10 @@ fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch,
         pass.results.push(found);
     });
     pass
+}
+
+fn has_references(slot: &Slot) -> bool {
+    slot.referral.as_ref().is_some_and(|it| !it.references.is_empty())
 }
 
 /// Finds the slot's partition and passes the follower's position to it, once for each request.
@@ -235,10 +256,11 @@ fn respond(
         let mut is_news = true;
         if let Found::Data(read) = &found {
             let marks = (read.high_watermark, read.log_start_offset);
-            is_news = std::mem::replace(&mut slot.sent, marks) != marks || read.slice.is_some() || is_full;
+            let has_records = read.slice.is_some() || has_references(slot);
+            is_news = std::mem::replace(&mut slot.sent, marks) != marks || has_records || is_full;
             let has_all =
                 slot.subscription.as_ref().is_some_and(|it| it.partition.log_end() == slot.wanted.fetch_offset);
-            if read.slice.is_some() {
+            if has_records {
                 sent_records.push(slot.number);
                 slot.is_active = false;
             } else if has_all && read.high_watermark == slot.wanted.fetch_offset && slot.checked == Some(Ok(true)) {
@@ -252,9 +274,13 @@ fn respond(
             // Read after the records: compaction raises it before it replaces a segment.
             let sending = slot.subscription.as_ref().filter(|_| found.length() > 0);
             let purged = sending.and_then(|it| it.partition.purged_above(slot.wanted.fetch_offset));
+            let referral = slot.referral.take().filter(|_| matches!(found, Found::Data(_)));
             let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
             if let Some(offset) = purged {
                 response.unknown_tags.push(PURGED_OFFSET_TAG, offset.to_be_bytes().to_vec().into());
+            }
+            if let Some(referral) = referral {
+                response.unknown_tags.push(REFERRAL_TAG, referral.encode());
             }
             partitions.push((slot.key.clone(), response));
         }

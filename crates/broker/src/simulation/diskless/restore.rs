@@ -1,0 +1,176 @@
+//! Restores, and leaders that rebuild their logs.
+
+use batch::BatchBuilder;
+use storage::Origin;
+use store::Faults;
+use types::{ErrorCode, NodeId};
+use wire::{OffsetCommitRequest, offset_commit_request};
+
+use super::replication::diskless;
+use super::{DISKLESS, with_store};
+use crate::format::Format;
+use crate::simulation::clients::{admin, committer};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
+use crate::simulation::shape::Shape;
+use crate::simulation::world::World;
+use crate::wal::{Restore, RestoreError};
+
+impl World {
+    pub(super) fn restored(&self) -> World {
+        let mut world = self.restored_as(&self.shape, "second", false);
+        world.settle();
+        world
+    }
+
+    pub(super) fn roll(&self, broker: NodeId) {
+        let _node = self.executor.enter(self.machine(broker).owner);
+        self.replica(broker).unwrap().log().roll().unwrap();
+    }
+
+    fn commit_for(&mut self, group: &str, committed_offset: i64) {
+        let partitions = vec![offset_commit_request::Partition { committed_offset, ..Default::default() }];
+        let topics = vec![offset_commit_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
+        let mut client = self.client("member");
+        self.complete(async move {
+            admin::find_coordinator(&mut client, 0).await;
+            while !client.ask(9, &request).await.is_ok_and(|it| it.topics[0].partitions[0].error_code == 0) {
+                client.back_off().await;
+            }
+        });
+    }
+
+    fn offset_of(&mut self, group: &'static str) -> i64 {
+        let mut client = self.client("member");
+        self.complete(async move {
+            loop {
+                match committer::fetch(&mut client, group, TOPIC, 0).await {
+                    Some(offset) => return offset,
+                    None => client.back_off().await,
+                }
+            }
+        })
+    }
+}
+
+fn restore_as(cluster_id: &str) -> Restore {
+    Restore { format: Format { cluster_id: cluster_id.to_owned(), ..Format::default() }, ..Restore::default() }
+}
+
+#[test]
+fn first_acknowledged_record_of_a_new_topic_is_restored() {
+    let mut world = cluster(&with_store(shape(2)), &[A, B, C], DISKLESS);
+    world.write(A, "first");
+    assert_eq!(world.restored().values(), ["first"], "W1");
+}
+
+#[test]
+fn restored_cluster_is_restored_again_onto_one_node() {
+    let mut world = diskless(DISKLESS);
+    world.roll(A);
+    world.write(A, "second");
+    world.commit_for("behind", 1);
+    world.commit_for("ahead", 99);
+    world.run_for(20_000);
+    let mut second = world.restored();
+    assert_eq!((second.offset_of("behind"), second.offset_of("ahead")), (1, 2));
+    second.write(second.registration().leader, "third");
+    assert!(matches!(second.prepare_restore(restore_as("second")), Err(RestoreError::UsedClusterId(_))));
+    let mut third = second.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), "third", false);
+    assert_eq!(third.values(), ["first", "second", "third"]);
+    assert_eq!(third.offset_of("behind"), 1);
+}
+
+#[test]
+fn old_cluster_acknowledges_nothing_that_its_successor_lacks() {
+    let mut world = diskless(DISKLESS);
+    let (store, now_ms, mut responses) = (world.bucket.store(), world.clock.now_ms(), Vec::new());
+    let restore = world.begin(async move { restore_as("second").prepare(&store, now_ms).await.unwrap().0 });
+    for _ in 0..40 {
+        responses.push(world.begin(world.send(A, "late")));
+        world.run_for(300);
+    }
+    let acknowledged = responses.iter().filter(|it| *it.lock() == Some(Some(ErrorCode::None))).count() as i64;
+    assert!((1..world.finish(&restore).partitions[0].offsets.end).contains(&acknowledged), "{acknowledged}");
+}
+
+#[test]
+fn missing_or_corrupt_object_ends_the_log_and_the_later_ones_are_kept() {
+    for is_missing in [true, false] {
+        let mut world = diskless(DISKLESS);
+        world.write(A, "lost");
+        world.write(A, "after the gap");
+        let names = world.wal_objects();
+        if is_missing {
+            world.bucket.remove(&names[1]);
+            let (report, format) = world.prepare_restore(restore_as("second")).unwrap();
+            assert!(format.is_none() && report.partitions[0].gaps.first() == Some(&(1..2)), "{report:?}");
+            world.run_for(5_000);
+            world.write(A, "the old cluster still owns the bucket");
+        } else {
+            // The base offset, which the batch's CRC does not cover.
+            let mut bytes = world.bucket.objects()[&names[1]].to_vec();
+            bytes[7] ^= 4;
+            world.bucket.insert(&names[1], bytes.into());
+        }
+        let mut restored = world.restored_as(&world.shape, "second", is_missing);
+        restored.settle();
+        restored.roll(restored.registration().leader);
+        restored.run_for(20_000);
+        assert_eq!(restored.values(), ["first"]);
+        assert!(restored.wal_objects().contains(&names[2]));
+    }
+}
+
+#[test]
+fn open_transaction_is_aborted() {
+    let mut world = diskless(DISKLESS);
+    let mut builder = BatchBuilder::new(0).producer(7, 0, 0).transactional();
+    builder.append(world.clock.now_ms(), None, Some(b"open"), &[]);
+    {
+        let _node = world.executor.enter(world.machine(A).owner);
+        world.replica(A).unwrap().append_own(None, &builder.build().unwrap(), Origin::Replication, None).unwrap();
+    }
+    world.write(A, "after");
+    let found = world.restored().committed_records(TOPIC, 0);
+    assert_eq!(found.iter().map(|it| it.offset).collect::<Vec<_>>(), [0, 2]);
+}
+
+#[test]
+fn rebuild_continues_after_a_kill_at_any_step() {
+    let mut world = diskless(DISKLESS);
+    world.roll(A);
+    world.write(A, "second");
+    world.run_for(15_000);
+    let mut restored = world.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), "second", false);
+    restored.bucket.set_faults(Faults::latency());
+    for end in 0..3 {
+        let has_reached = |it: &World| it.replica(1).is_some_and(|it| it.log_end() >= end);
+        assert!((0..WAIT_MS).any(|_| restored.run_until(0, has_reached)));
+        restored.kill(1);
+        restored.plan_start(1, 0);
+    }
+    assert_eq!(restored.values(), ["first", "second"]);
+}
+
+#[test]
+fn uncleanly_elected_replica_recovers_what_it_lacks_from_the_bucket() {
+    for is_empty in [false, true] {
+        let mut world = diskless(DISKLESS);
+        world.stop(C);
+        world.write(A, "missed");
+        world.kill(A);
+        world.kill(B);
+        if is_empty {
+            world.replace_disk(C, &world.shape.format_of(C));
+        }
+        world.restart(C);
+        world.run_for(10_000);
+        world.force_elections();
+        world.await_leadership(C);
+        world.restart(B);
+        world.restart(A);
+        world.settle();
+        assert_eq!(world.values(), ["first", "missed"], "W1");
+    }
+}

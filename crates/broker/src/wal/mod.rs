@@ -1,0 +1,182 @@
+//! Diskless topics, and all else that lets the bucket stand in for the disks.
+//!
+//! ```text
+//!  produce ─▶ leader's log ─▶ uploader ─▶ WAL object ─▶ follower's GET (fetchers/download.rs) ─▶ high watermark
+//!                                              │
+//!  backup: metadata, group offsets, marks ─────┼─▶ sweeper: deletes the objects that tiering has replaced
+//!                                              └─▶ survey ─▶ rebuild (an elected replica), restore (a new cluster)
+//! ```
+
+mod backup;
+mod objects;
+mod rebuild;
+mod restore;
+mod survey;
+mod sweeper;
+mod uploader;
+
+pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::{ClusterImage, ConfigResource};
+use observe::{Counter, Page};
+use parking_lot::Mutex;
+use runtime::Disk;
+use store::{Store, StoreError};
+use tiering::wal::Key;
+use tokio::time::Instant;
+use types::NodeId;
+
+use crate::coordinator::GroupCoordinators;
+use crate::fetchers::Downloads;
+use crate::log_manager::LogManager;
+use crate::partition::{AppendError, Partition, Uploads};
+use crate::remote::{Remote, RemoteError};
+use crate::tasks::{self, Group};
+
+/// A check of the bucket's owner counts for this long. A restore waits longer before it reads the bucket.
+const OWNER_LEASE: Duration = Duration::from_secs(3);
+/// The pause after a failed request.
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself. So the
+/// metadata shows that a cluster was restored, and which producers are older.
+const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
+
+/// Why a round of background work has failed. It is repeated.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Log(#[from] AppendError),
+    #[error("{0}")]
+    Local(String),
+}
+
+/// The diskless topics and the backup of one broker.
+pub(crate) struct Wal {
+    remote: Arc<Remote>,
+    store: Store,
+    logs: LogManager,
+    groups: Arc<GroupCoordinators>,
+    pub(crate) downloads: Arc<Downloads>,
+    background: Group,
+    /// The incarnation, and when the last successful check of the owner began.
+    owner: Mutex<Option<(u64, Instant)>>,
+    rebuilds: rebuild::Rebuilds,
+    backed_up: backup::BackedUp,
+    counts: Counts,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    objects: Counter,
+    bytes: Counter,
+    swept: Counter,
+    backup_failures: Counter,
+    gaps: Counter,
+}
+
+impl std::fmt::Debug for Wal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Wal({})", self.store.url())
+    }
+}
+
+impl Wal {
+    pub(crate) fn new(remote: Arc<Remote>, groups: Arc<GroupCoordinators>, disk: &Disk, background: Group) -> Wal {
+        Wal {
+            store: remote.store.clone(),
+            logs: remote.logs.clone(),
+            downloads: Arc::new(Downloads::new(remote.store.clone(), &remote.logs.settings)),
+            rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
+            owner: Mutex::default(),
+            backed_up: backup::BackedUp::default(),
+            counts: Counts::default(),
+            remote,
+            groups,
+            background,
+        }
+    }
+
+    /// Starts the tasks of a broker that has joined its cluster.
+    pub(crate) fn start(self: &Arc<Wal>) {
+        uploader::start(self);
+        self.background.spawn(self.clone().keep_metadata_backed_up());
+        self.background.spawn(self.clone().keep_offsets_backed_up());
+        self.background.spawn(self.clone().keep_sweeping());
+        self.background.spawn(self.clone().keep_rebuilding());
+    }
+
+    fn uploads(&self) -> &Uploads {
+        &self.logs.partitions.activity().uploads
+    }
+
+    fn interval(&self, key: &str) -> Duration {
+        tasks::millis(self.logs.settings.get_long(key).max(1))
+    }
+
+    /// This cluster's incarnation, if it owned the bucket within `max_age`.
+    async fn incarnation(&self, max_age: Duration) -> Result<u64, RemoteError> {
+        let (known, began) = (*self.owner.lock(), tasks::now());
+        if let Some((incarnation, _)) = known.filter(|(_, at)| began.saturating_duration_since(*at) < max_age) {
+            return Ok(incarnation);
+        }
+        let incarnation = self.remote.owner().await?.incarnation;
+        *self.owner.lock() = Some((incarnation, began));
+        Ok(incarnation)
+    }
+
+    /// Runs work that waits for the disk or takes long.
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
+        self.background.blocking(work).await.map_err(|_| Failure::Local("the broker is stopping".to_owned()))?
+    }
+
+    pub(crate) fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
+        let counters = [
+            ("vltava_diskless_uploaded_objects_total", &self.counts.objects),
+            ("vltava_diskless_uploaded_bytes_total", &self.counts.bytes),
+            ("vltava_diskless_deleted_objects_total", &self.counts.swept),
+            ("vltava_diskless_downloaded_bytes_total", &self.downloads.bytes),
+            ("vltava_diskless_failed_downloads_total", &self.downloads.failures),
+            ("vltava_backup_failures_total", &self.counts.backup_failures),
+            ("vltava_rebuild_gaps_total", &self.counts.gaps),
+        ];
+        counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
+        let lag = partitions.iter().filter_map(|it| it.upload_lag()).max().unwrap_or_default();
+        page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
+        let incomplete = partitions.iter().filter(|it| it.is_diskless() && it.is_leader() && it.stored_end().is_none());
+        page.gauge("vltava_diskless_partitions_awaiting_tiering", &[], incomplete.count() as f64);
+        page.gauge("vltava_rebuilding_partitions", &[], self.rebuilds.count() as f64);
+    }
+}
+
+/// The broker that does the work which the cluster needs only once.
+fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
+    image.brokers().values().find(|it| it.is_active()).map(|it| it.id)
+}
+
+/// Does the partition exist, with one of these keys set to true?
+fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> bool {
+    image.topic_by_id(topic_id).filter(|it| it.partitions.contains_key(&number)).is_some_and(|topic| {
+        let resource = ConfigResource::topic(topic.name.clone());
+        keys.iter().filter_map(|key| image.config(&resource, key)).any(|it| it.trim().eq_ignore_ascii_case("true"))
+    })
+}
+
+fn is_diskless(image: &ClusterImage, key: Key) -> bool {
+    has_enabled(image, key, &["diskless.enable"])
+}
+
+fn is_tiered(image: &ClusterImage, key: Key) -> bool {
+    has_enabled(image, key, &["diskless.enable", "remote.storage.enable"])
+}
+
+/// The first producer id since the last restore; 0 if there was none.
+fn first_own_producer_id(image: &ClusterImage) -> i64 {
+    image.next_producer_id() / RESTORED_PRODUCER_IDS * RESTORED_PRODUCER_IDS
+}

@@ -1,0 +1,289 @@
+//! `vltava restore`: formats the nodes of a new cluster from the backup in a bucket.
+//!
+//! The first node takes the bucket over, waits until the old cluster must have noticed, and stores the new cluster's
+//! initial metadata and offsets. Further nodes read those. The records stay in the bucket until leaders rebuild.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use config::Settings;
+use groups::GroupRecord;
+use metadata::ClusterImage;
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
+use runtime::{Clock, Disk};
+use storage::DirectoryError;
+use store::{ErrorKind, Store, StoreError};
+use tiering::wal::Key;
+use tiering::{Owner, PartitionId};
+use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
+
+use super::objects::{self, MAX_BACKUP_BYTES};
+use super::survey::survey;
+use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
+use crate::format::{Format, FormatError, directories};
+use crate::kraft::checkpoint::Checkpoint;
+use crate::remote::CATALOG_TOPIC;
+use crate::tasks;
+
+/// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
+const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2));
+/// Added to the leader epochs, for the elections that the backup has missed and clients have seen.
+const EPOCH_MARGIN: LeaderEpoch = 1_000;
+const SURVEY_BYTES: usize = 256 << 20;
+
+/// How a node is restored.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Restore {
+    /// The new cluster's id and voters. The features and users come from the backup.
+    pub format: Format,
+    /// The brokers over which the replicas are spread. If it is empty, they keep their brokers.
+    pub brokers: Vec<NodeId>,
+    /// Only report what the bucket holds.
+    pub dry_run: bool,
+    /// Restore although committed records are missing.
+    pub accept_loss: bool,
+}
+
+/// What the bucket holds.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Restored {
+    /// When the metadata was uploaded.
+    pub metadata_ms: TimestampMs,
+    /// The partitions of all but the internal topics.
+    pub partitions: Vec<RestoredPartition>,
+    /// The number of committed group offsets.
+    pub group_offsets: usize,
+    /// The brokers that hold replicas in the new cluster.
+    pub brokers: BTreeSet<NodeId>,
+    /// Objects that are corrupt, or missing from a segment.
+    pub unreadable: Vec<String>,
+    /// The node's directories were formatted.
+    pub is_formatted: bool,
+}
+
+/// What the bucket holds of one partition.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RestoredPartition {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// `diskless`, `tiered`, or `classic`, which has no records in the bucket.
+    pub kind: &'static str,
+    /// From the log start offset to the log end offset.
+    pub offsets: Range<Offset>,
+    /// Committed records that cannot be restored.
+    pub gaps: Vec<Range<Offset>>,
+}
+
+impl Restored {
+    /// Does the bucket lack records that it should have?
+    pub fn has_loss(&self) -> bool {
+        !self.unreadable.is_empty() || self.partitions.iter().any(|it| !it.gaps.is_empty())
+    }
+}
+
+/// Why a node was not restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// A request has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The directories cannot be formatted.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The bucket has no backup.
+    #[error("{0} holds no backup; use the vltava.store.url of a cluster that ran with vltava.backup.enable=true")]
+    NoBackup(String),
+    /// The id is that of the bucket's last cluster.
+    #[error("cluster {0} has already run on this bucket; choose a new cluster id, or use `vltava format` to add a node to that cluster")]
+    UsedClusterId(String),
+    /// Two restores ran at once.
+    #[error("a restore with cluster id {0} has taken the bucket over; use one cluster id on all nodes")]
+    Overtaken(String),
+    /// The backup's records cannot be used.
+    #[error("the backup cannot be used: {0}; restore with the release of Vltava that wrote it")]
+    Invalid(String),
+}
+
+/// The backup of the cluster that owned the bucket last.
+struct Backup {
+    incarnation: u64,
+    image: ClusterImage,
+    /// The log end offset and the highest leader epoch of each tiered partition.
+    ends: BTreeMap<Key, (Offset, LeaderEpoch)>,
+    /// By partition of `__consumer_offsets`.
+    offsets: BTreeMap<i32, Vec<GroupRecord>>,
+    report: Restored,
+}
+
+impl Restore {
+    /// Formats the directories of these settings. After a dry run or an unaccepted loss, nothing has changed.
+    pub async fn run(&self, store: &Store, disk: &Disk, settings: &Settings, clock: &Clock) -> Result<Restored, RestoreError> {
+        if !self.dry_run {
+            self.format.run(&Disk::memory(), settings, clock)?;
+            if let Some(path) = directories(settings).into_iter().find(|it| disk.exists(&it.join("meta.properties"))) {
+                return Err(FormatError::from(DirectoryError::AlreadyFormatted(path)).into());
+            }
+        }
+        let (mut report, format) = self.prepare(store, clock.now_ms()).await?;
+        report.is_formatted = format.map(|it| it.run(disk, settings, clock)).transpose()?.is_some();
+        Ok(report)
+    }
+
+    /// Does the work in the bucket. Returns how to format the node, if the restore goes ahead.
+    pub(crate) async fn prepare(&self, store: &Store, now_ms: TimestampMs) -> Result<(Restored, Option<Format>), RestoreError> {
+        let (owner, cluster_id) = (read_owner(store).await?, &self.format.cluster_id);
+        let incarnation = owner.incarnation + u64::from(owner.cluster_id != *cluster_id);
+        let directory = objects::metadata(incarnation);
+        let initial = objects::version(&directory, 0);
+        if !self.dry_run && (incarnation == 0 || objects::newest(store, &directory).await?.is_some_and(|it| it != initial)) {
+            return Err(RestoreError::UsedClusterId(cluster_id.clone()));
+        }
+        let mut backup = Backup::read(store, owner.incarnation, now_ms).await?;
+        let is_prepared = backup.incarnation == incarnation;
+        if self.dry_run || backup.report.has_loss() && !self.accept_loss && !is_prepared {
+            backup.report.brokers = brokers_in(&self.initial_records(&backup));
+            return Ok((backup.report, None));
+        }
+        if !is_prepared {
+            store.put(Owner::NAME, Owner::new(cluster_id, incarnation).encode()).await?;
+            tasks::sleep(TAKEOVER_WAIT).await;
+            let current = read_owner(store).await?.cluster_id;
+            if current != *cluster_id {
+                return Err(RestoreError::Overtaken(current));
+            }
+            // The old cluster may have run until now.
+            backup = Backup::read(store, incarnation - 1, now_ms).await?;
+            for (number, records) in &backup.offsets {
+                let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
+                store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
+            }
+            let (records, last_contained_ms) = (self.initial_records(&backup), backup.report.metadata_ms);
+            let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms };
+            let content = checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
+            match store.create(&initial, content).await {
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
+                _ => {}
+            }
+        }
+        let mut records = objects::read(store, &initial, MAX_BACKUP_BYTES, Checkpoint::decode).await?.records;
+        records.retain(|it| !matches!(it, MetadataRecord::FeatureLevel(_)));
+        backup.report.brokers = brokers_in(&records);
+        let names = FEATURES.iter().map(|it| it.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
+        let features = names.map(|name| format!("{name}={}", backup.image.feature_level(name))).collect();
+        Ok((backup.report, Some(Format { features, scram: records, ..self.format.clone() })))
+    }
+
+    /// The old metadata without its nodes. No partition has a leader.
+    fn initial_records(&self, backup: &Backup) -> Vec<MetadataRecord> {
+        use MetadataRecord::{Partition, ProducerIds, RegisterBroker, RegisterController};
+        let mut records = backup.image.to_records();
+        records.retain(|it| !matches!(it, RegisterBroker(_) | RegisterController(_) | ProducerIds(_)));
+        let brokers: BTreeSet<NodeId> = self.brokers.iter().copied().collect();
+        let partitions = records.iter_mut().filter_map(|it| if let Partition(it) = it { Some(it) } else { None });
+        for (index, old) in partitions.enumerate() {
+            let mut replicas: Vec<NodeId> = old.replicas.iter().copied().filter(|it| !old.removing_replicas.contains(it)).collect();
+            if !brokers.is_empty() {
+                replicas = brokers.iter().copied().cycle().skip(index % brokers.len()).take(replicas.len().min(brokers.len())).collect();
+            }
+            let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |it| it.1);
+            *old = PartitionRecord {
+                topic_id: old.topic_id,
+                partition_id: old.partition_id,
+                leader: NO_NODE,
+                leader_epoch: old.leader_epoch.max(stored_epoch).saturating_add(EPOCH_MARGIN),
+                partition_epoch: 0,
+                isr: replicas.iter().copied().take(1).collect(),
+                directories: vec![Uuid::DIRECTORY_UNASSIGNED; replicas.len().min(old.directories.len())],
+                replicas,
+                ..PartitionRecord::default()
+            };
+        }
+        let next_producer_id = first_own_producer_id(&backup.image).saturating_add(RESTORED_PRODUCER_IDS);
+        records.push(ProducerIds(ProducerIdsRecord { broker_id: NO_NODE, next_producer_id, ..Default::default() }));
+        records
+    }
+}
+
+fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
+    let replicas = records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
+    replicas.flatten().copied().collect()
+}
+
+async fn read_owner(store: &Store) -> Result<Owner, RestoreError> {
+    match objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |it| Owner::decode(it)).await {
+        Err(error) if error.is_not_found() => Err(RestoreError::NoBackup(store.url().to_owned())),
+        result => Ok(result?),
+    }
+}
+
+impl Backup {
+    /// Reads the newest backup up to this incarnation. A restore that was interrupted has left none.
+    async fn read(store: &Store, mut incarnation: u64, now_ms: TimestampMs) -> Result<Backup, RestoreError> {
+        let checkpoint = loop {
+            if let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? {
+                break objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await?;
+            }
+            incarnation = incarnation.checked_sub(1).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
+        };
+        let mut image = ClusterImage::new();
+        checkpoint.records.iter().try_for_each(|it| image.apply(it)).map_err(|it| RestoreError::Invalid(it.to_string()))?;
+        let report = Restored { metadata_ms: checkpoint.last_contained_ms, ..Restored::default() };
+        let mut backup = Backup { incarnation, image, ends: BTreeMap::new(), offsets: BTreeMap::new(), report };
+        backup.read_partitions(store).await?;
+        let coordinators = backup.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
+        for number in 0..coordinators {
+            let mut records = objects::read_offsets(store, incarnation, number).await?;
+            records.retain_mut(|it| backup.adjust(it, now_ms));
+            backup.report.group_offsets += records.len();
+            backup.offsets.extend((!records.is_empty()).then_some((number, records)));
+        }
+        Ok(backup)
+    }
+
+    async fn read_partitions(&mut self, store: &Store) -> Result<(), StoreError> {
+        let (mut tiered, report) = (Vec::new(), &mut self.report);
+        for topic in self.image.topics().filter(|it| !types::is_internal(&it.name) && it.name != CATALOG_TOPIC) {
+            for &partition in topic.partitions.keys() {
+                if is_tiered(&self.image, (topic.id, partition)) {
+                    tiered.push(PartitionId::new(&topic.name, topic.id, partition));
+                } else {
+                    report.partitions.push(RestoredPartition { topic: topic.name.to_string(), partition, kind: "classic", ..Default::default() });
+                }
+            }
+        }
+        while self.ends.len() < tiered.len() {
+            let found = survey(store, self.incarnation, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+            report.unreadable.extend(found.unreadable);
+            for inventory in found.partitions {
+                let (plan, id) = (inventory.plan(), inventory.id);
+                self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
+                let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
+                report.partitions.push(RestoredPartition { topic: id.topic.to_string(), partition: id.partition, kind, offsets: plan.offsets, gaps: plan.gaps });
+            }
+        }
+        report.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        report.unreadable.sort_unstable();
+        report.unreadable.dedup();
+        Ok(())
+    }
+
+    /// Caps an offset at the restored log's end, and restarts its retention. Returns false if its topic is gone.
+    fn adjust(&self, record: &mut GroupRecord, now_ms: TimestampMs) -> bool {
+        let GroupRecord::OffsetCommit { key, value: Some(value) } = record else { return false };
+        let topic_id = self.image.topic_id(&key.topic).filter(|id| value.topic_id.is_zero() || *id == value.topic_id);
+        let end = topic_id.and_then(|id| self.ends.get(&(id, key.partition))).map_or(0, |it| it.0);
+        if value.offset >= end {
+            (value.offset, value.leader_epoch) = (end, NO_EPOCH);
+        }
+        value.commit_timestamp = now_ms;
+        topic_id.is_some()
+    }
+}

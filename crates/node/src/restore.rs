@@ -1,0 +1,123 @@
+//! `vltava restore`: formats a node of a new cluster from the bucket of an old one.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use broker::Restored;
+use clap::Args;
+use runtime::{Clock, Disk};
+use serde_json::{Value, json};
+use store::Store;
+use terminal::config_file;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted, list, time};
+use types::{NodeId, Uuid};
+
+/// Format empty log directories for a new cluster with the topics, records, users and offsets in a bucket.
+#[derive(Debug, Args)]
+#[command(after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster loses the bucket.
+
+Examples:
+  vltava restore s3://bucket/prefix --dry-run     lists each partition's offsets and gaps, and changes nothing
+  vltava restore s3://bucket/prefix               one node, with its data in ./vltava-data
+  vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg")]
+pub struct Restore {
+    /// The old cluster's vltava.store.url.
+    url: String,
+    /// Report what the bucket holds, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// The node's server.properties. Without it, the node is the one that `vltava serve` starts without a file.
+    #[arg(short = 'c', long = "config", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Set a configuration key, overriding the file.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// A new cluster id, the same on all nodes. Without it, this node becomes a cluster of one.
+    #[arg(short = 't', long, value_name = "CLUSTER_ID")]
+    cluster_id: Option<String>,
+    /// Spread the replicas over these brokers instead of their old ones.
+    #[arg(long, value_name = "IDS", value_delimiter = ',', requires = "cluster_id", value_parser = clap::value_parser!(i32).range(0..))]
+    brokers: Vec<NodeId>,
+    /// Make this node the only initial voter; more controllers can join later.
+    #[arg(short = 's', long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
+    standalone: bool,
+    /// The initial voters: `id@host:port:directory-id`, separated by commas.
+    #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers", requires = "cluster_id")]
+    initial_controllers: Option<String>,
+    /// Format without initial voters: this node discovers the quorum when it starts.
+    #[arg(short = 'N', long, requires = "cluster_id")]
+    no_initial_controllers: bool,
+    /// Restore although objects are missing or corrupt.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Print the result as one JSON document.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Restore {
+    /// Runs the command.
+    pub fn run(mut self) -> Result<ExitCode, Failure> {
+        self.set.push(format!("vltava.store.url={}", self.url));
+        let (settings, _) = config_file::load(self.config.as_deref(), &self.set)?;
+        let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
+        let has_peers = settings.quorum_voters().len() > 1
+            || !(settings.is_broker() && settings.is_controller())
+            || broker::names_other_controllers(&settings);
+        let is_alone = self.cluster_id.is_none() && !self.dry_run;
+        if is_alone && has_peers {
+            return Err(Failure::usage(
+                "the configuration is for a cluster of several nodes: add --cluster-id with the same new id on each; `vltava kafka-storage random-uuid` prints one",
+            ));
+        }
+        let mut restore = broker::Restore::default();
+        (restore.dry_run, restore.accept_loss) = (self.dry_run, self.accept_loss);
+        restore.brokers = if is_alone { vec![settings.node_id()] } else { self.brokers };
+        restore.format = broker::Format {
+            cluster_id: self.cluster_id.unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string()),
+            standalone: self.standalone || is_alone && settings.quorum_voters().is_empty(),
+            initial_controllers: self.initial_controllers,
+            no_initial_controllers: self.no_initial_controllers,
+            ..broker::Format::default()
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let restored = runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system()))?;
+        let (mut report, cluster_id) = (describe(&restored), restore.format.cluster_id);
+        if restored.is_formatted {
+            report.line(format!("formatted for cluster {cluster_id}; start the node with vltava.store.url={}", store.url()));
+            report.set("cluster_id", cluster_id);
+        } else if restored.has_loss() && !self.accept_loss {
+            let remedy = "records are missing, and nothing was changed; put the objects back, or add --accept-loss";
+            report.refuse("bucket", store.url(), remedy);
+        }
+        Ok(report.print(self.json)?)
+    }
+}
+
+fn describe(restored: &Restored) -> Report {
+    let (mut report, mut partitions) = (Report::new(), Vec::new());
+    let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
+    for it in &restored.partitions {
+        let (start, end) = (it.offsets.start, it.offsets.end);
+        let gaps: Vec<String> = it.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
+        table.row([it.topic.clone(), it.partition.to_string(), it.kind.to_owned(), start.to_string(), end.to_string(), list(&gaps)]);
+        let gaps: Vec<Value> = it.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
+        partitions.push(json!({ "topic": it.topic, "partition": it.partition, "kind": it.kind, "start": start, "end": end, "gaps": gaps }));
+    }
+    report.table(&table, "the backup has no topics");
+    let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
+    let (at, offsets) = (time::format(restored.metadata_ms), counted(restored.group_offsets, "group offset"));
+    report.line(format!("metadata of {at}, {offsets}, replicas on brokers {}", list(&brokers)));
+    if restored.partitions.iter().any(|it| it.kind == "classic") {
+        report.line("classic topics have no records in the bucket, so they return empty");
+    }
+    restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
+    report.set("partitions", partitions);
+    report.set("metadata_timestamp", restored.metadata_ms);
+    report.set("group_offsets", restored.group_offsets);
+    report.set("brokers", brokers);
+    report.set("unreadable_objects", restored.unreadable.clone());
+    report.set("formatted", restored.is_formatted);
+    report
+}
