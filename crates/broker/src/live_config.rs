@@ -82,6 +82,11 @@ pub(crate) fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeM
     .unwrap_or_default()
 }
 
+/// Does the topic set this key to true?
+pub(crate) fn is_enabled(image: &ClusterImage, topic: &types::Str, key: &str) -> bool {
+    image.config(&ConfigResource::topic(topic.clone()), key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,7 +22,7 @@ use machine::Total;
 use parking_lot::Mutex;
 use runtime::Clock;
 use storage::Origin;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,6 +33,7 @@ use super::host::{Asked, Host};
 use super::hosted::Terms;
 use super::{GroupCoordinators, remote_markers};
 use crate::cluster::Cluster;
+use crate::live_config::is_enabled;
 use crate::partition::{Partition, Partitions, Unacknowledged};
 use crate::peers::BrokerClient;
 use crate::tasks;
@@ -70,6 +71,10 @@ pub(crate) struct MarkerWriter {
     node: NodeId,
     cluster: Cluster,
     brokers: BrokerClient,
+    /// Markers that wait for the object store must not take the connections of the others.
+    diskless_brokers: BrokerClient,
+    /// Notified whenever an order ends.
+    pub(crate) finished: Notify,
     /// What the transactions of all coordinators take in memory, in bytes.
     remembered: Total,
     /// As many as there are transactions that have ended and are not complete.
@@ -114,7 +119,7 @@ impl MarkerWriter {
         clock: Clock,
         node: NodeId,
         cluster: Cluster,
-        brokers: BrokerClient,
+        brokers: impl Fn() -> BrokerClient,
     ) -> MarkerWriter {
         let (orders, waiting) = mpsc::unbounded_channel();
         MarkerWriter {
@@ -123,7 +128,9 @@ impl MarkerWriter {
             clock,
             node,
             cluster,
-            brokers,
+            brokers: brokers(),
+            diskless_brokers: brokers(),
+            finished: Notify::new(),
             remembered: Total::default(),
             orders,
             waiting: Mutex::new(Some(waiting)),
@@ -202,6 +209,7 @@ impl MarkerWriter {
         if is_marked {
             self.report(host, &order).await;
         }
+        self.finished.notify_waiters();
         let left_aside = self.in_work.lock().remove(&name).unwrap_or(false);
         // A coordinator that leads on in a newer epoch has not been loaded again, and so has not ordered them again.
         if left_aside || (!is_marked && host.epoch() != Some(epoch)) {
@@ -267,6 +275,8 @@ impl MarkerWriter {
     async fn write(&self, marker: &Marker, places: Vec<Place>) -> Vec<(Place, ErrorCode)> {
         let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
         let image = Arc::clone(&self.cluster.image());
+        let has_diskless = places.chunk_by(|a, b| a.0 == b.0).any(|it| is_enabled(&image, &it[0].0, "diskless.enable"));
+        let brokers = if has_diskless { &self.diskless_brokers } else { &self.brokers };
         for place in places {
             // Without a leader, the local append gives the error.
             let leader = image.leader_of(&place.0, place.1).filter(|&leader| leader >= 0).unwrap_or(self.node);
@@ -276,7 +286,7 @@ impl MarkerWriter {
         let writes = by_leader.into_iter().map(|(leader, places)| async move {
             let codes = match leader == self.node {
                 true => self.finish(self.begin(marker, &places), tasks::now() + PATIENCE).await,
-                false => remote_markers::write(&self.brokers, leader, marker, &places).await,
+                false => remote_markers::write(brokers, leader, marker, &places).await,
             };
             places.into_iter().zip(codes)
         });

@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Soft, Usage};
+use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Usage};
 use ::transactions::{TransactionCoordinator, TransactionState};
 use metadata::ClusterImage;
 use parking_lot::RwLock;
@@ -137,6 +137,17 @@ impl<L: Hosted> Coordinators<L> {
         (answers, loading)
     }
 
+    /// Reads from the coordinator of a key, if it is on this node and loaded. `partitions` is how many the topic has.
+    pub(crate) fn look_at<T>(
+        &self,
+        key: &str,
+        partitions: usize,
+        look: impl FnOnce(&L, &L::Soft) -> Option<T>,
+    ) -> Option<T> {
+        let host = self.hosts.read().get(&partition_of(key, partitions)).cloned()?;
+        host.look(look)
+    }
+
     fn all(&self) -> Vec<Arc<Host<L>>> {
         self.hosts.read().values().cloned().collect()
     }
@@ -217,17 +228,6 @@ impl GroupCoordinators {
                 ledger.group_ids().filter(|id| ledger.reads_topic(soft, id, topic)).for_each(&mut *visit);
             });
         }
-    }
-
-    /// Reads from a group's coordinator, if it is on this node and loaded. `partitions` is how many the topic has.
-    pub(crate) fn look_at<T>(
-        &self,
-        group_id: &str,
-        partitions: usize,
-        look: impl FnOnce(&GroupCoordinator, &Soft) -> Option<T>,
-    ) -> Option<T> {
-        let host = self.hosts.read().get(&partition_of(group_id, partitions)).cloned()?;
-        host.look(look)
     }
 
     /// What the groups of all of them take.

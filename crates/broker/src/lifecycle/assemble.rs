@@ -174,7 +174,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         clock.clone(),
         node.id,
         cluster.clone(),
-        brokers(),
+        brokers,
     ));
     // The level of the feature follows when the metadata log is read.
     let transactions =

@@ -20,6 +20,7 @@ pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::{DirectMode, RemoteOptions};
 use metadata::{ClusterImage, ConfigResource};
 use observe::{Counter, Page};
 use parking_lot::Mutex;
@@ -27,10 +28,11 @@ use runtime::Disk;
 use store::{Store, StoreError};
 use tiering::wal::Key;
 use tokio::time::Instant;
-use types::NodeId;
+use types::{NodeId, Str};
 
 use crate::coordinator::GroupCoordinators;
 use crate::fetchers::Downloads;
+use crate::live_config::{LiveConfig, is_enabled, set_for};
 use crate::log_manager::LogManager;
 use crate::partition::{AppendError, Partition, Uploads};
 use crate::remote::{Remote, RemoteError};
@@ -112,6 +114,17 @@ impl Wal {
         self.background.spawn(self.clone().keep_rebuilding());
     }
 
+    /// Does an acknowledgement for this topic promise that its records are in the bucket?
+    pub(crate) fn commits_in_bucket(&self, topic: &Str) -> bool {
+        let image = self.logs.cluster.image();
+        if !is_enabled(&image, topic, "diskless.enable") {
+            return false;
+        }
+        let (live, set) = (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
+        let layers = live.layers(&self.logs.settings);
+        RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
+    }
+
     fn uploads(&self) -> &Uploads {
         &self.logs.partitions.activity().uploads
     }
@@ -163,8 +176,7 @@ fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
 /// Does the partition exist, with one of these keys set to true?
 fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> bool {
     image.topic_by_id(topic_id).filter(|it| it.partitions.contains_key(&number)).is_some_and(|topic| {
-        let resource = ConfigResource::topic(topic.name.clone());
-        keys.iter().filter_map(|key| image.config(&resource, key)).any(|it| it.trim().eq_ignore_ascii_case("true"))
+        keys.iter().any(|key| is_enabled(image, &topic.name, key))
     })
 }
 

@@ -2,15 +2,23 @@
 //!
 //! Behaviour: answered when the decision is safe; the partitions hear of it afterwards. Version notes: 2+ PRODUCER_FENCED; 5+ the
 //! client speaks version 2 of transactions: the epoch goes up, and the answer says who writes from here on.
+//! A commit with a diskless topic in mode `never` also waits for its markers, because a restore would abort it without them.
 //! Authorization: Write on the transactional id.
 
+use std::time::Duration;
+
 use security::{Operation, Resource};
-use transactions::{Command, EndTransaction, Producer};
-use types::ErrorCode;
+use transactions::{Command, EndTransaction, Producer, TransactionState};
+use types::{ErrorCode, TRANSACTION_STATE};
 use wire::{EndTxnRequest, EndTxnResponse};
 
 use super::ask;
+use crate::node::Node;
 use crate::request::Context;
+use crate::tasks;
+
+/// After this time without its markers, a commit fails with a retriable error.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
     context.session.set_may_hang(false);
@@ -25,7 +33,10 @@ pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnRe
                 fresh_producer_id,
             })
         };
-        ask::ask_producer(&context.node, &request.transactional_id, command).await
+        match ask::ask_producer(&context.node, &request.transactional_id, command).await {
+            Ok(producer) if request.committed => markers_stored(&context.node, &request.transactional_id).await.map(|()| producer),
+            result => result,
+        }
     } else {
         Err(ErrorCode::TransactionalIdAuthorizationFailed)
     };
@@ -36,5 +47,22 @@ pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnRe
         Err(code) => {
             EndTxnResponse { error_code: ask::known_since(code, version, 2).code(), ..EndTxnResponse::default() }
         }
+    }
+}
+
+async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), ErrorCode> {
+    let Some(wal) = &node.broker().wal else { return Ok(()) };
+    let partitions = node.cluster.image().topic(TRANSACTION_STATE).map_or(1, |topic| topic.partitions.len());
+    let deadline = tasks::now() + MARKER_TIMEOUT;
+    loop {
+        let finished = node.broker().markers.finished.notified();
+        let waits = node.broker().transactions.look_at(transactional_id, partitions, |ledger, _| {
+            let prepared = ledger.transaction(transactional_id).filter(|it| it.state == TransactionState::PrepareCommit);
+            Some(prepared.is_some_and(|it| it.partitions.keys().any(|topic| wal.commits_in_bucket(topic))))
+        });
+        if !waits.ok_or(ErrorCode::NotCoordinator)? {
+            return Ok(());
+        }
+        tasks::timeout_at(deadline, finished).await.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     }
 }

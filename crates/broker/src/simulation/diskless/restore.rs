@@ -1,15 +1,16 @@
 //! Restores, and leaders that rebuild their logs.
 
+use std::time::Duration;
+
 use batch::BatchBuilder;
-use storage::Origin;
 use store::Faults;
 use types::{ErrorCode, NodeId};
-use wire::{OffsetCommitRequest, offset_commit_request};
+use wire::{EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest, offset_commit_request};
 
 use super::replication::diskless;
 use super::{DISKLESS, with_store};
 use crate::format::Format;
-use crate::simulation::clients::{admin, committer};
+use crate::simulation::clients::{admin, committer, produce};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
@@ -123,15 +124,23 @@ fn missing_or_corrupt_object_ends_the_log_and_the_later_ones_are_kept() {
 }
 
 #[test]
-fn open_transaction_is_aborted() {
+fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
     let mut world = diskless(DISKLESS);
-    let mut builder = BatchBuilder::new(0).producer(7, 0, 0).transactional();
-    builder.append(world.clock.now_ms(), None, Some(b"open"), &[]);
-    {
-        let _node = world.executor.enter(world.machine(A).owner);
-        world.replica(A).unwrap().append_own(None, &builder.build().unwrap(), Origin::Replication, None).unwrap();
+    for (id, committed) in [("open", false), ("committed", true)] {
+        let mut client = world.client(id);
+        world.complete(async move {
+            admin::find_coordinator(&mut client, 1).await;
+            crate::tasks::sleep(Duration::from_secs(1)).await;
+            let init = InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 60_000, ..Default::default() };
+            let InitProducerIdResponse { producer_id, producer_epoch, .. } = client.ask(4, &init).await.unwrap();
+            let mut builder = BatchBuilder::new(0).producer(producer_id, producer_epoch, 0).transactional();
+            builder.append(client.now_ms(), None, Some(id.as_bytes()), &[]);
+            let response = client.ask(12, &produce(&(TOPIC.to_owned(), 0), builder.build().unwrap(), Some(id))).await.unwrap();
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+            let end = EndTxnRequest { transactional_id: id.into(), producer_id, producer_epoch, committed, ..Default::default() };
+            assert!(!committed || client.ask(5, &end).await.unwrap().error_code == 0);
+        });
     }
-    world.write(A, "after");
     let found = world.restored().committed_records(TOPIC, 0);
     assert_eq!(found.iter().map(|it| it.offset).collect::<Vec<_>>(), [0, 2]);
 }
