@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from pathlib import Path
 
 import protocol
@@ -23,7 +24,6 @@ offsets.topic.replication.factor=1
 transaction.state.log.num.partitions=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
-vltava.metrics.listener=
 vltava.diskless.interval.ms=10
 vltava.backup.metadata.interval.ms=100
 """
@@ -46,7 +46,15 @@ def start(node: Node) -> None:
     eventually("the brokers", lambda: protocol.brokers(node.port), {1})
 
 
+def page(url: str) -> str:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{url}") as response:
+        return str(response.read().decode())
+
+
 def check_topics(node: Node, store: Emulator) -> None:
+    metrics, console = (f"127.0.0.1:{node.reserve_port()}" for _ in range(2))
+    with node.properties.open("a") as properties:
+        properties.write(f"vltava.metrics.listener={metrics}\nvltava.console.listener={console}\n")
     vltava("format", "-t", CLUSTER_ID, "-c", node.properties)
     start(node)
     tiered, diskless = History([node], "events", "remote.storage.enable"), History([node], "logs", "diskless.enable")
@@ -55,7 +63,9 @@ def check_topics(node: Node, store: Emulator) -> None:
             history.write()
             history.verify()
             [shown] = vltava("topics", "describe", history.topic, *history.server)["topics"][0]["partitions"]
-            expect(f"the tiers of {shown} meet", 0 < shown["local_start_offset"] <= shown["last_tiered_offset"] + 1, True)
+            expect(f"no gap in {shown}", 0 < shown["local_start_offset"] <= shown["last_tiered_offset"] + 1, True)
+    with step("the console shows the kind of topic"):
+        eventually("the page", lambda: "This topic is diskless" in page(f"{console}/topics/logs"), True)
 
     def is_failing() -> bool:
         command = [str(VLTAVA), "cluster", "health", "--json", *tiered.server]
@@ -68,6 +78,7 @@ def check_topics(node: Node, store: Emulator) -> None:
         Writer([node]).write("events", 0, values)
         tiered.values += values
         eventually("the store fails", is_failing, True)
+        expect("the metric", "vltava_store_failing 1" in page(f"{metrics}/metrics"), True)
         store.start()
         tiered.verify()
         eventually("the store fails", is_failing, False)

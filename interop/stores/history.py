@@ -42,7 +42,7 @@ class History:
 
     def await_replicas(self, *replicas: Node) -> None:
         wanted = [[protocol.Partition(replicas[0].id, {it.id for it in replicas})]] * len(self.brokers)
-        eventually("the leader and ISR", lambda: [protocol.partitions(it.port, self.topic) for it in self.brokers], wanted)
+        eventually("the replicas", lambda: [protocol.partitions(it.port, self.topic) for it in self.brokers], wanted)
 
     def offset(self, at: object) -> int:
         return int(vltava("topics", "offsets", self.topic, "--at", at, *self.server)["offsets"][0]["offset"])

@@ -68,7 +68,7 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
             .remedy(format!("start broker {other}, make it reachable, or reassign its replicas")),
         "store-failing" => Finding::error("store-failing", format!("broker {id} cannot use the object store"))
             .cause(text(alert))
-            .remedy("run `vltava store check` with that node's file; until it works, its disks fill"),
+            .remedy("correct this before the disks fill; `vltava store check` with that node's file tests the store"),
         kind => Finding::warning("log-alert", format!("broker {id} reports {kind}"))
             .cause("this version does not know the alert")
             .remedy("read the broker's log"),

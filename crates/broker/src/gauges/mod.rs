@@ -5,6 +5,7 @@ mod controller;
 mod coordinators;
 mod directories;
 mod integrity;
+mod object_store;
 mod partitions;
 mod process;
 mod rates;
@@ -98,6 +99,7 @@ impl Printer {
 
         requests(node, page);
         sockets::print(node, &self.rates, now, page);
+        node.store.iter().for_each(|store| object_store::print(store, page));
         budgets::print(node, page);
         node.quotas.print(now, page);
         self.threads.print(now, page);

@@ -27,6 +27,13 @@ const RETENTIONS: &[(&str, &str)] = &[
     ("-1", "No limit"),
 ];
 
+/// The key that each choice sets to true.
+const STORAGE: &[(&str, &str)] = &[
+    ("", "Local disks"),
+    ("remote.storage.enable", "Tiered: old records in the object store"),
+    ("diskless.enable", "Diskless: replicated through the object store"),
+];
+
 #[derive(Serialize, Template)]
 #[template(path = "topics/create.html")]
 struct Page {
@@ -59,6 +66,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
 fn configs(form: &mut Form) -> BTreeMap<String, String> {
     let chosen = ["cleanup.policy", "retention.ms"].into_iter().filter(|key| !form.get(key).is_empty());
     let mut configs: BTreeMap<_, _> = chosen.map(|key| (key.to_owned(), form.get(key).to_owned())).collect();
+    let storage = STORAGE.iter().find(|(key, _)| !key.is_empty() && *key == form.get("storage"));
+    configs.extend(storage.map(|(key, _)| ((*key).to_owned(), "true".to_owned())));
     let text = form.raw("configs").to_owned();
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         match line.split_once('=') {

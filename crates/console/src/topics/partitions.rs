@@ -1,25 +1,32 @@
 //! A topic's first page: its size and rates, and its partitions with their leaders and ISR.
 
+use std::time::Duration;
+
 use askama::Template;
 use serde::Serialize;
 use types::NodeId;
-use vltava_client::PartitionDescription;
+use vltava_client::{ConfigResource, DescribeConfigs, PartitionDescription};
 use wire::DescribeActivityRequest;
 
 use super::usage::{self, Log, Usage};
 use crate::frame::{Context, Listing, Outcome, fmt};
+
+/// Limits how long an unreachable broker delays the page for each request about tiers.
+const TIERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Template)]
 #[template(path = "topics/partitions.html")]
 struct Page {
     name: String,
     id: String,
+    /// `tiered` or `diskless`.
+    storage: Option<&'static str>,
     usage: Option<Usage>,
     partitions: Vec<Partition>,
     listing: Listing,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Partition {
     partition: i32,
     leader: Option<NodeId>,
@@ -28,13 +35,15 @@ struct Partition {
     start_offset: Option<i64>,
     end_offset: Option<i64>,
     bytes: Option<i64>,
+    local_start_offset: Option<i64>,
+    last_tiered_offset: Option<i64>,
 }
 
 impl Partition {
     fn new(described: PartitionDescription, log: Option<Log>) -> Partition {
         let PartitionDescription { partition, leader, replicas, isr, .. } = described;
         let (start_offset, end_offset) = log.map(|log| (log.start_offset, log.end_offset)).unzip();
-        Partition { partition, leader, replicas, isr, start_offset, end_offset, bytes: log.map(|log| log.bytes) }
+        Partition { partition, leader, replicas, isr, start_offset, end_offset, bytes: log.map(|log| log.bytes), ..Partition::default() }
     }
 
     /// The tone and the text of the partition's state.
@@ -63,7 +72,22 @@ pub(super) async fn show(context: Context) -> Outcome {
         "size" => partitions.sort_by_key(|it| it.bytes),
         _ => {}
     }
-    let partitions = listing.page_of(partitions);
-    let page = Page { name: topic.name, id: topic.id.to_string(), usage, partitions, listing };
+    let mut partitions = listing.page_of(partitions);
+    let storage = add_tiers(&context, &topic.name, &mut partitions).await;
+    let page = Page { name: topic.name, id: topic.id.to_string(), storage, usage, partitions, listing };
     context.page(&page.name, &page)
+}
+
+/// Returns the topic's kind. A user who may not read its configuration sees it as a local topic.
+async fn add_tiers(context: &Context, topic: &str, partitions: &mut [Partition]) -> Option<&'static str> {
+    let admin = context.admin().within(TIERS_TIMEOUT);
+    let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+    let kind = health::tiers::kind(&super::only(configs).ok()?)?;
+    let online: Vec<i32> = partitions.iter().filter(|it| it.leader.is_some()).map(|it| it.partition).collect();
+    let found = health::tiers::read(&admin, topic, &online).await;
+    for partition in partitions {
+        let tiers = found.get(&partition.partition).copied().unwrap_or_default();
+        (partition.local_start_offset, partition.last_tiered_offset) = (tiers.local_start, tiers.last_tiered);
+    }
+    Some(kind)
 }

@@ -33,6 +33,7 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
         });
         Alert { kind: kind.into(), broker_id, count, partitions: partitions.collect(), ..Alert::default() }
     });
+    let alerts = alerts.chain(store_alert(context));
     let (alerts, mut tags) = (LogAlerts { alerts: alerts.collect(), ..LogAlerts::default() }, UnknownTags::default());
     if !alerts.alerts.is_empty()
         && let Ok(bytes) = alerts.to_bytes(0)
@@ -40,6 +41,25 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
         tags.push(LOG_ALERTS_TAG, bytes);
     }
     tags
+}
+
+/// The cause is text in a tagged field of the alert.
+fn store_alert(context: &Context) -> Option<Alert> {
+    let node = &context.node;
+    let mut cause = match &node.broker().remote {
+        Some(remote) => remote.problem().or_else(|| remote.store.failure().map(Into::into))?.to_string(),
+        None if node.all_partitions().iter().any(|partition| partition.log().is_tiered()) => {
+            "it has replicas of tiered topics, but no vltava.store.url".to_owned()
+        }
+        None => return None,
+    };
+    // It contains the store's URL, and can name a topic.
+    if !context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER) {
+        "the broker's log has the details".clone_into(&mut cause);
+    }
+    let mut alert = Alert { kind: "store-failing".into(), ..Alert::default() };
+    alert.unknown_tags.push(LOG_ALERTS_TAG, cause.into());
+    Some(alert)
 }
 
 fn find(node: &Node) -> Found {

@@ -1,0 +1,16 @@
+//! The node's requests to its object store.
+
+use observe::Page;
+use store::Store;
+
+pub(super) fn print(store: &Store, page: &mut Page) {
+    let stats = store.stats();
+    let requests = [("put", stats.puts), ("get", stats.gets), ("list", stats.lists), ("delete", stats.deletes)];
+    for (operation, count) in requests {
+        page.counter("vltava_store_requests_total", &[("operation", operation)], count);
+    }
+    page.counter("vltava_store_bytes_total", &[("operation", "put")], stats.put_bytes);
+    page.counter("vltava_store_bytes_total", &[("operation", "get")], stats.get_bytes);
+    page.counter("vltava_store_errors_total", &[], stats.errors);
+    page.gauge("vltava_store_failing", &[], store.failure().is_some().into());
+}
