@@ -73,6 +73,9 @@ const CANARIES: &[Canary] = &[
     ("scan-skips-crc", "broker", "lib", "simulation::integrity::replicas_that_are_all"),
     ("repair-trusts-the-isr", "broker", "lib", "simulation::integrity::corruption_without"),
     ("repair-accepts-any-patch", "broker", "lib", "simulation::integrity::corrupt_replica"),
+    // Tiered storage.
+    ("local-deletion-ignores-catalog", "broker", "lib", "simulation::tiered::scenarios::local_segments_stay"),
+    ("tombstone-gone-before-segment", "broker", "lib", "simulation::tiered::compaction::tombstone_stays"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),
     ("other-origin-followed", "quorum", "quorum", "simulation::"),

@@ -45,6 +45,7 @@ impl Partition {
                 if let Ok(first) = BatchView::parse_stored(records)
                     && (0..end).contains(&first.base_offset())
                     && self.log.size() == 0
+                    && !self.is_remote(self.log_start())
                 {
                     first.check_crc()?;
                     self.restart_log(directory, first.base_offset())?;

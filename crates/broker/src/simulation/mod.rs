@@ -30,6 +30,7 @@ mod script;
 mod server;
 mod shape;
 mod shrink;
+mod tiered;
 mod trace;
 mod transport;
 mod workload;

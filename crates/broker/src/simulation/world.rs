@@ -82,6 +82,7 @@ impl World {
         let history = Arc::new(Mutex::new(History::new(clock.clone(), trace::is_on())));
         let network = Network::new(seed, executor.clone(), clock.clone(), history.clone(), shape.brokers.clone());
         network.set_breaks(shape.breaks);
+        history.lock().has_store = shape.settings.iter().any(|(key, _)| *key == "vltava.store.url");
         let bucket = store::Simulated::new(seed, tasks::sleep);
         let machine = |id| Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone(), bucket.clone());
         let mut world = World {

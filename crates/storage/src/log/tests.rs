@@ -14,6 +14,7 @@ mod recovery;
 mod repairs;
 mod slow_disk;
 mod tail;
+mod tiered;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

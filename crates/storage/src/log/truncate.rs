@@ -193,6 +193,10 @@ impl Log {
         drop(turn);
         for segment in state.segments.iter().rev() {
             segment.remove_files()?;
+            // If only a later segment came back, the records before it would count as remote.
+            if self.is_tiered() {
+                self.home.sync_names()?;
+            }
         }
         for &snapshot in &open.producers.snapshots {
             self.home.remove(&names::file_name(snapshot, names::SNAPSHOT))?;

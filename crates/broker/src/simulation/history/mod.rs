@@ -68,6 +68,8 @@ pub(super) struct History {
     moment: u64,
     /// A fault has been injected.
     has_faults: bool,
+    /// A fetch can be empty while its records are downloaded.
+    pub(super) has_store: bool,
     /// Notes are printed as they are made.
     echoes: bool,
     /// The newest leader of each partition that has taken up its role, and its epoch.
@@ -97,6 +99,7 @@ impl History {
             trace: Vec::new(),
             moment: 0,
             has_faults: false,
+            has_store: false,
             echoes,
             leaders: BTreeMap::new(),
             seen: BTreeMap::new(),

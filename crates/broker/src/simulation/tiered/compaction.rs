@@ -1,0 +1,95 @@
+//! Compaction of remote segments against a map of the last committed values.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use runtime::Random;
+use store::Faults;
+use tiering::{Event, Segment};
+use types::{NO_EPOCH, Uuid};
+
+use super::scenarios::{committed, drain, put, start, transact};
+use super::{Auditor, TIERED, configure, segment_objects};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
+use crate::simulation::world::World;
+use crate::tasks;
+
+const COMPACTED: &[(&str, &str)] =
+    &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0"), ("delete.retention.ms", "1"), ("segment.ms", "1000")];
+
+/// Writes for long enough that compaction removes everything that it may.
+fn churn(world: &mut World) {
+    for _ in 0..4 {
+        put(world, "churn", Some("churn"));
+        drain(world);
+        world.run_for(2_000);
+    }
+}
+
+#[test]
+fn last_committed_values_survive_pauses_and_kills_of_the_cleaner() {
+    for seed in 0..if types::test_size::is_short() { 1 } else { 6 } {
+        let (mut world, mut auditor, random) = (start(&[A, B, C], COMPACTED), Auditor::default(), Random::seeded(seed));
+        let (below, mut model) = (|limit: u64| random.next_u64() % limit, BTreeMap::from([("churn".to_owned(), Some("churn".to_owned()))]));
+        world.bucket.set_faults(Faults::all());
+        for step in 0..50 {
+            // By then the replicas have compacted their disks, each in its own way.
+            if step == 15 {
+                configure(&mut world, Some(TOPIC), TIERED);
+            }
+            let (key, value, leader) = (format!("key-{}", below(8)), format!("value-{step}"), world.registration().leader);
+            match below(12) {
+                0 => {
+                    world.kill(leader);
+                    world.restart(leader);
+                }
+                1 => {
+                    let owner = world.machine(leader).owner;
+                    world.executor.pause(owner);
+                    world.run_for(12_000);
+                    world.executor.resume(owner);
+                }
+                kind @ (2..=4) => {
+                    transact(&mut world, step, Ok((&key, &value)));
+                    world.run_for(below(2_000));
+                    transact(&mut world, step, Err(kind == 2));
+                    model.extend((kind == 2).then_some((key, Some(value))));
+                }
+                kind => {
+                    put(&mut world, &key, (kind > 7).then_some(&value));
+                    model.insert(key, (kind > 7).then_some(value));
+                }
+            }
+            world.run_for(below(1_200));
+            world.settle();
+            auditor.check(&world);
+        }
+        world.bucket.set_faults(Faults::latency());
+        churn(&mut world);
+        world.wait_for("replaced segments stay", WAIT_MS, |world| segment_objects(world).keys().filter(|it| it.ends_with("manifest")).count() == 1);
+        let mut found = committed(&mut world);
+        found.sort();
+        assert_eq!(found, model.into_iter().filter(|it| it.1.is_some()).collect::<Vec<_>>(), "seed {seed}");
+    }
+}
+
+#[test]
+fn tombstone_stays_while_an_older_segment_may_be_in_the_store() {
+    let mut world = start(&[A], COMPACTED);
+    configure(&mut world, Some(TOPIC), TIERED);
+    put(&mut world, "key", Some("value"));
+    put(&mut world, "key", None);
+    // The copy of a deposed leader, which reaches further than the finished segments.
+    let epochs = Box::new([(world.registration().leader_epoch, 0)]);
+    let segment = Arc::new(Segment { id: Uuid::from_bytes([9; 16]), end: 100, epochs, ..Segment::default() });
+    for (event, has_tombstone) in [(Event::CopyStarted, true), (Event::DeleteStarted, false)] {
+        let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
+        let (id, events) = (world.replica(A).unwrap().remote_id(), [(segment.clone(), event)]);
+        let node = world.executor.enter(world.machine(A).owner);
+        tasks::spawn(async move { while remote.record(&id, NO_EPOCH, &events).await.is_err() { tasks::sleep(tasks::millis(10)).await } });
+        drop(node);
+        churn(&mut world);
+        let values: Vec<_> = committed(&mut world).into_iter().filter(|it| it.0 == "key").map(|it| it.1).collect();
+        assert_eq!(values, Vec::from_iter(has_tombstone.then_some(None)), "T5");
+    }
+}

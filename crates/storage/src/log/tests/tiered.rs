@@ -1,0 +1,86 @@
+//! A log that starts before its first segment.
+
+use super::*;
+
+/// Five segments of one batch each, in five leader epochs.
+fn filled(disk: Disk) -> Bench {
+    let bench = Bench::on(disk, LogOptions { retention_ms: 1, ..unverified() });
+    bench.log().set_tiering(Tiering::Copying);
+    for index in 0..5 {
+        bench.log().roll().unwrap();
+        bench.log().append(Append::from_client(from_producer(index.into(), 0, 0, 1, false), index)).unwrap();
+    }
+    bench.log().advance_high_watermark(5);
+    bench
+}
+
+/// Returns whether the last stop counts as clean.
+fn reopen(bench: &mut Bench) -> bool {
+    (bench.log, bench.directory) = (None, None);
+    let directory = LogDirectory::open(&bench.disk, Path::new("/logs"), CLUSTER, 1, bench.clock.clone()).unwrap();
+    directory.expect_tiered_logs();
+    let loaded = directory.load(&|_| bench.options.clone(), 1).unwrap();
+    assert!(loaded.failed.is_empty() && directory.missing_segments().unwrap().is_empty());
+    (bench.log, bench.directory) = (loaded.logs.first().cloned(), Some(directory));
+    bench.log().set_tiering(Tiering::Copying);
+    loaded.clean_broker_epoch.is_some()
+}
+
+/// The log has no gap, and knows the epoch and the producer of every offset.
+fn check(log: &Log) {
+    let (start, end) = (log.local_start_offset(), log.log_end_offset());
+    assert_eq!(read_all(log, start, Isolation::LogEnd), Vec::from_iter(start..end));
+    assert_eq!((log.log_start_offset(), log.active_producers().unwrap().len()), (0, end as usize));
+    assert!((0..end).all(|offset| log.epoch_of(offset).unwrap() == Some(offset as i32)));
+    assert!(log.read(start - 1, 100, true, Isolation::LogEnd).is_err());
+}
+
+#[test]
+fn remote_range_survives_retention_moves_and_restarts() {
+    let mut bench = filled(Disk::memory());
+    bench.log().delete_local_before(2, 0).unwrap().unwrap().run().unwrap();
+    assert!(bench.log().retain(i64::MAX).unwrap().is_none());
+    let state = bench.log().start_state(4).unwrap();
+    moves::there_and_back(&bench);
+    bench.stop();
+    for is_clean in [true, false] {
+        assert_eq!(reopen(&mut bench), is_clean);
+        check(bench.log());
+    }
+    bench.tamper(&names::file_name(4, names::SNAPSHOT), Vec::clear);
+    assert_eq!(bench.log().start_state(4).unwrap().producers.len(), state.producers.len());
+    bench.log().set_tiering(Tiering::Off);
+    assert_eq!(bench.log().log_start_offset(), 2);
+}
+
+#[test]
+fn truncation_into_the_remote_range_keeps_the_log_start() {
+    let bench = filled(Disk::memory());
+    drop(bench.log().delete_local_before(3, 0).unwrap());
+    assert_eq!(bench.log().truncate_to(2).unwrap().log_end, 0);
+    check(bench.log());
+}
+
+#[test]
+fn power_cut_at_any_step_leaves_a_consistent_log() {
+    let state = filled(Disk::memory()).log().start_state(4).unwrap();
+    for seed in 0..6 {
+        for operations in 0.. {
+            let disk = SimulatedDisk::new(seed * 1_000 + operations);
+            let mut bench = filled(disk.disk());
+            bench.log().truncate_to(3 + 2 * (seed as i64 % 2)).unwrap();
+            bench.log().sync().unwrap();
+            disk.fail_after(operations, Fault::PowerCut);
+            let result = if seed % 2 == 0 { bench.log().start_from(0, &state) } else { bench.log().delete_local_before(4, 0).map(drop) };
+            (bench.log, bench.directory) = (None, None);
+            disk.clear_faults();
+            disk.restore_power();
+            reopen(&mut bench);
+            check(bench.log());
+            if result.is_ok() {
+                assert_eq!(bench.log().log_end_offset(), 4 + seed as i64 % 2);
+                break;
+            }
+        }
+    }
+}
