@@ -14,6 +14,7 @@
 //! vltava-logs-checkpoint              what is in the partitions' directories, so that a clean start only lists them
 //! vltava-scan-checkpoint              where the background scan continues
 //! vltava-corrupt-checkpoint           per partition: a corrupt segment that is not repaired yet
+//! vltava-remote-catalog-<n>           a snapshot of one partition of __remote_log_metadata
 //! <topic>-<partition>/
 //!     vltava-purged-offset            tombstones and markers below this offset may have been removed
 //!     partition.metadata              topic id

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use records::remote_log_segment_metadata_record::SegmentLeaderEpoch;
 use records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use wire::{Reader, UnknownTags};
+use wire::{Reader, UnknownTags, Writer};
 
 use crate::{PartitionId, Segment};
 
@@ -78,7 +78,9 @@ impl Author {
     }
 
     fn started(&self, partition: &PartitionId, segment: &Segment, mut unknown_tags: UnknownTags) -> RemoteLogRecord {
-        push(&mut unknown_tags, METADATA_OFFSET_TAG, self.metadata_offset);
+        if self.metadata_offset >= 0 {
+            push(&mut unknown_tags, METADATA_OFFSET_TAG, self.metadata_offset);
+        }
         if segment.generation > 0 {
             push(&mut unknown_tags, GENERATION_TAG, segment.generation.into());
             push(&mut unknown_tags, CLEANED_TO_TAG, segment.cleaned_to);
@@ -94,6 +96,7 @@ impl Author {
             segment_size_in_bytes: segment.size as i32,
             remote_log_segment_state: COPY_STARTED,
             txn_index_empty: !segment.has_aborted,
+            custom_metadata: segment.location.as_deref().and_then(custom_metadata_of),
             unknown_tags,
             ..Default::default()
         };
@@ -144,4 +147,18 @@ pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>
         }
     }
     location.iter().any(Option::is_some).then(|| Box::new(location))
+}
+
+fn custom_metadata_of(location: &[Option<String>; 2]) -> Option<Bytes> {
+    let varint = |value: usize| {
+        let mut writer = Writer::with_capacity(5);
+        writer.unsigned_varint(value as u32);
+        writer.into_bytes().ok()
+    };
+    let mut content = vec![location.iter().flatten().count() as u8];
+    for (tag, text) in (1_u8..).zip(location).filter_map(|(tag, text)| Some((tag, text.as_ref()?))) {
+        let length = varint(text.len() + 1)?;
+        content.extend([&[tag][..], &varint(length.len() + text.len())?, &length, text.as_bytes()].concat());
+    }
+    Some(content.into())
 }

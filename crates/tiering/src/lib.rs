@@ -14,6 +14,7 @@ mod events;
 mod manifest;
 mod owner;
 mod segment;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 pub mod rebuild;

@@ -156,3 +156,18 @@ fn recorded_location_overrides_the_default() {
     let segment = Segment { location, ..Segment::default() };
     assert_eq!((segment.prefix(), segment.path(&partition()).as_str()), (Some("p/"), "a/b"));
 }
+
+#[test]
+fn snapshot_restores_the_catalog_or_is_rejected() {
+    let (mut catalog, topic_id) = (Catalog::default(), Uuid::from_bytes([1; 16]));
+    let located = Segment { location: Some(Box::new([None, Some("x".repeat(130))])), ..Segment::clone(&segment(1, 0..5, ONE_EPOCH, 2)) };
+    apply(&mut catalog, &located, COPY);
+    apply(&mut catalog, &segment(2, 5..9, ONE_EPOCH, 0), &[Event::CopyStarted]);
+    apply(&mut catalog, &segment(3, 5..9, ONE_EPOCH, 0), &[Event::CopyStarted, Event::CopyAborted]);
+    let content = Bytes::from(catalog.snapshot(topic_id, 17, 4).unwrap());
+    let restored = Catalog::from_snapshot(&content, topic_id, 1).unwrap();
+    assert_eq!(*chain_of(&restored.0).pieces()[0].segment, located);
+    assert_eq!(format!("{restored:?}"), format!("{:?}", (catalog, 17, 4)));
+    assert!(Catalog::from_snapshot(&content, Uuid::ZERO, 1).is_none());
+    assert!(flips(&content).all(|content| Catalog::from_snapshot(&content, topic_id, 1).is_none()));
+}

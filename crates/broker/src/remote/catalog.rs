@@ -20,6 +20,9 @@ const READ_BACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The segments whose records share a batch.
 const MAX_SEGMENTS_IN_BATCH: usize = 256;
 
+/// A snapshot is written after this many records, and four more for each segment in it.
+const MIN_SNAPSHOT_RECORDS: Offset = if cfg!(test) { 8 } else { 4_096 };
+
 /// The catalog of the whole cluster.
 #[derive(Debug, Default)]
 pub(crate) struct SharedCatalog {
@@ -41,6 +44,7 @@ struct Shard {
     next_offset: Offset,
     last_epoch: Option<LeaderEpoch>,
     is_loaded: bool,
+    snapshot_offset: Offset,
 }
 
 impl Topic {
@@ -80,12 +84,30 @@ impl SharedCatalog {
         !topic.shards.is_empty() && topic.shards.iter().all(|shard| shard.is_loaded)
     }
 
-    /// Starts again if the topic is another one.
-    pub(super) fn follow(&self, id: Uuid, partitions: usize) {
-        let mut topic = self.topic.lock();
-        if (topic.id, topic.shards.len()) != (id, partitions) {
-            *topic = Topic { id, shards: (0..partitions).map(|_| Shard::default()).collect() };
+    /// Starts again from the snapshots if the topic is another one. The first fetch checks that they fit its log.
+    pub(super) fn follow(&self, id: Uuid, partitions: usize, read_snapshot: impl Fn(i32) -> Option<Vec<u8>>) {
+        let is_known = |topic: &Topic| (topic.id, topic.shards.len()) == (id, partitions);
+        if is_known(&self.topic.lock()) {
+            return;
         }
+        let restore = |number: i32| {
+            let (catalog, next_offset, epoch) = Catalog::from_snapshot(&read_snapshot(number)?.into(), id, self.version.get() + 1)?;
+            Some(Shard { catalog, next_offset, last_epoch: Some(epoch), is_loaded: false, snapshot_offset: next_offset })
+        };
+        let shards = tasks::block_in_place(|| (0..partitions as i32).map(|number| restore(number).unwrap_or_default()).collect());
+        *self.topic.lock() = Topic { id, shards };
+    }
+
+    /// A snapshot of one partition of the topic, if one is due.
+    pub(super) fn take_snapshot(&self, number: i32) -> Option<Vec<u8>> {
+        let Topic { id, shards } = &mut *self.topic.lock();
+        let shard = shards.get_mut(number as usize).filter(|it| it.is_loaded)?;
+        let surplus = usize::try_from(shard.next_offset - shard.snapshot_offset - MIN_SNAPSHOT_RECORDS).ok()?;
+        if surplus < 4 * shard.catalog.partitions().map(|it| it.all().len()).sum::<usize>() {
+            return None;
+        }
+        shard.snapshot_offset = shard.next_offset;
+        shard.catalog.snapshot(*id, shard.next_offset, shard.last_epoch?)
     }
 
     /// The next offset to read, the epoch of the last batch, and whether the end was reached.

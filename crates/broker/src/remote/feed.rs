@@ -31,12 +31,20 @@ fn leaders(image: &ClusterImage) -> (Uuid, BTreeMap<i32, NodeId>) {
     (topic.id, topic.partitions.iter().map(|(&number, partition)| (number, partition.leader)).collect())
 }
 
+fn snapshot_name(number: i32) -> String {
+    format!("vltava-remote-catalog-{number}")
+}
+
 impl Remote {
+    fn snapshot_directory(&self) -> Option<Arc<storage::LogDirectory>> {
+        self.logs.directories.with_metadata().find(|directory| directory.failure().is_none()).cloned()
+    }
+
     /// Keeps the catalog current.
     pub(crate) async fn read_catalog(self: Arc<Self>) {
         loop {
             let known = leaders(&self.logs.cluster.image());
-            self.catalog.follow(known.0, known.1.len());
+            self.catalog.follow(known.0, known.1.len(), |number| self.snapshot_directory()?.read_cache(&snapshot_name(number)));
             let mut readers = Vec::new();
             for leader in known.1.values().copied().filter(|&it| it != NO_NODE).collect::<BTreeSet<_>>() {
                 let numbers = known.1.iter().filter(|it| *it.1 == leader).map(|it| *it.0).collect();
@@ -86,6 +94,10 @@ impl Remote {
         let (batches, high_watermark) = result?;
         for key in self.catalog.apply(number, &batches, high_watermark).map_err(|error| error.code())? {
             self.replica(key).inspect(|partition| partition.tier().changed.notify_one());
+        }
+        if let Some((content, directory)) = self.catalog.take_snapshot(number).zip(self.snapshot_directory()) {
+            // After a failure, the next start only reads more records.
+            let _ = self.tasks.blocking(move || directory.write_cache(&snapshot_name(number), &content)).await;
         }
         Ok(())
     }

@@ -75,6 +75,16 @@ impl LogDirectory {
         Ok(id)
     }
 
+    /// The content of a file that only saves work; `None` if it cannot be read.
+    pub fn read_cache(&self, name: &str) -> Option<Vec<u8>> {
+        self.disk.read(&self.path.join(name)).ok()
+    }
+
+    /// Replaces such a file, without an fsync.
+    pub fn write_cache(&self, name: &str, content: &[u8]) -> std::io::Result<()> {
+        self.disk.write_replacing(&self.path.join(name), content)
+    }
+
     /// Takes a formatted directory for this process.
     pub fn open(
         disk: &Disk,

@@ -383,3 +383,23 @@ fn readers_share_downloads_and_keep_to_the_quota() {
     assert_eq!(fetch(&mut world, 0, 14), (ErrorCode::None, size));
     assert!((world.clock.monotonic() - began).as_secs() >= 3 && downloaded(&world) < size + 100_000);
 }
+
+#[test]
+fn segment_without_checksums_never_gives_a_wrong_batch() {
+    let mut world = start(&[A], TIERED);
+    (0..3).for_each(|_| put(&mut world, "key", Some("value")));
+    drain(&mut world);
+    let [_, (log_name, log), (name, manifest)] = Vec::from_iter(segment_objects(&world)).try_into().unwrap();
+    // As Aiven's plug-in writes it.
+    let (plain, _) = std::str::from_utf8(&manifest).unwrap().split_once(r#","vltava""#).unwrap();
+    world.bucket.insert(&name, format!("{plain}}}}}").into());
+    // The base offset, the length, the magic byte, the last offset delta and the value of each batch.
+    for position in (0..3).flat_map(|batch| [0, 7, 8, 11, 16, 26, 72].map(|it| batch * log.len() / 3 + it)) {
+        let mut flipped = log.to_vec();
+        flipped[position] ^= 1;
+        world.bucket.insert(&log_name, flipped.into());
+        assert_eq!(fetch(&mut world, 0, 3).0, ErrorCode::CorruptMessage, "byte {position}");
+    }
+    world.bucket.insert(&log_name, log.clone());
+    assert_eq!(fetch(&mut world, 0, 3), (ErrorCode::None, log.len()));
+}
