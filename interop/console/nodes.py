@@ -104,7 +104,9 @@ class Cluster:
 
 
 def order(number: int) -> dict[str, object]:
-    value = {"id": number, "customer": f"c-{number % 17}", "total": number * 37 % 500, "currency": "EUR"}
+    value = {"id": number, "total": number * 3799 % 50_000 / 100, "currency": "EUR",
+             "customer": {"id": f"c-{number % 17}", "city": "Praha"},
+             "items": [{"sku": "A-17", "count": 2}, {"sku": "B-4", "count": 1}], "trace": 2**53 + 1}
     return {"key": f"order-{number}", "value": json.dumps(value), "headers": [{"key": "source", "value": "web"}]}
 
 

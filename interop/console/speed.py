@@ -1,6 +1,7 @@
 """Measures the web console, each figure against a baseline in the same run. It needs Linux's /proc.
 
-SCALE=0.01 runs a hundredth of the work, which only checks this script.
+SCALE=0.01 runs a hundredth of the work, which only checks this script. SEARCH_GB sets the size of the long search,
+which needs that much disk space.
 """
 
 import http.client
@@ -24,11 +25,17 @@ from servers import VLTAVA, CheckError, Node, wait_for
 
 SCALE = float(os.environ.get("SCALE", "1"))
 FEW, MANY = 100, max(200, int(10_000 * SCALE))
-PARTITIONS_PER_TOPIC = 2
+PARTITIONS_PER_TOPIC = 1
+SEARCH_GB = float(os.environ.get("SEARCH_GB", 10 * SCALE))
+SUBJECTS, LONG_RECORD_BYTES = 100, 10_000
 RECORDS = max(10, int(3000 * SCALE)) * 1000
 ROUNDS, PAGE_REQUESTS = 3, 31
 PRODUCER_RATE, PRODUCER_RECORDS = 2000, max(500, int(10_000 * SCALE))
-PAGES = ["/", "/topics", "/topics?q=topic-1", "/groups", "/groups?q=group-1"]
+PAGES = ["/", "/topics", "/topics?q=topic-1", "/groups", "/groups?q=group-1", "/topics/topic-1/groups",
+         "/topics/topic-1/connectors", "/topics/topic-1/schemas", "/topics/topic-1/acls",
+         "/records/topic-1?columns=value.id&expand=true", "/records/topic-1/produce", "/records/topic-1/0/0/edit",
+         "/schemas", "/schemas/topic-1-value/manage", "/brokers", "/brokers/1", "/operations/reassignments",
+         "/move-replicas?goal=factor&topic=topic-1&factor=1", "/move-replicas?goal=rebalance"]
 # No record matches, so each search reads the whole topic.
 SEARCHES = {"text": {"value": "needle"}, "JSON path": {"filter": "value.total < 0"},
             "regular expression": {"filter": r'value matches "customer-\d+x"'}}
@@ -38,12 +45,21 @@ OFFSET_COMMIT, FIND_COORDINATOR, CREATE_TOPICS = 8, 10, 19
 class Console(Node):
     """A node with a console."""
 
-    def __init__(self, folder: Path, name: str, is_enabled: bool = True) -> None:
+    def __init__(self, folder: Path, name: str, is_enabled: bool = True, has_services: bool = False) -> None:
         super().__init__(folder, {"vltava.durability": "kafka"}, name)
         self.console_port = self.reserve_port()
+        self.registry = f"127.0.0.1:{self.reserve_port()}"
         if is_enabled:
             with (folder / f"{name}.properties").open("a") as file:
                 file.write(f"vltava.console.listener=127.0.0.1:{self.console_port}\n")
+                if has_services:
+                    file.write(f"vltava.registry.listener={self.registry}\n"
+                               f"vltava.connect.listener=127.0.0.1:{self.reserve_port()}\n"
+                               "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
+                               "super.users=User:ANONYMOUS\n")
+
+    def is_ready(self) -> bool:
+        return super().is_ready() and "Stop with Ctrl-C." in self.log.read_text()
 
     def vltava(self, *arguments: str, text: str = "") -> str:
         command = [str(VLTAVA), *arguments, "-b", self.address]
@@ -87,7 +103,7 @@ def request(node: Node, api: int, version: int, bodies: list[bytes]) -> list[byt
 
 
 def populate(node: Console, count: int) -> None:
-    """Creates `count` partitions, and `count` groups with one committed offset each."""
+    """Creates `count` topics, `count` groups with one committed offset each, and some subjects and records."""
     names = [f"topic-{number}" for number in range(count // PARTITIONS_PER_TOPIC)]
     topics = [string(name) + struct.pack(">ihii", PARTITIONS_PER_TOPIC, 1, 0, 0) for name in names]
     chunks = [topics[start:start + 500] for start in range(0, len(topics), 500)]
@@ -104,6 +120,11 @@ def populate(node: Console, count: int) -> None:
         return not commits
 
     wait_for("the commits of all groups", commit_the_rest)
+    schema = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]})
+    registry = f"--registry=http://{node.registry}"
+    for name in names[:SUBJECTS]:
+        node.vltava("schemas", "register", f"{name}-value", "-", registry, text=schema)
+    node.vltava("produce", "topic-1", "--subject=topic-1-value", registry, text='{"id": 7}\n' * 500)
 
 
 def seconds(action: Callable[[], object]) -> float:
@@ -121,14 +142,14 @@ def page_ms(node: Console, path: str) -> float:
 
 
 def measure_pages(folder: Path) -> None:
-    with Console(folder, "few") as few, Console(folder, "many") as many:
+    with Console(folder, "few", has_services=True) as few, Console(folder, "many", has_services=True) as many:
         populate(few, FEW)
         populate(many, MANY)
-        print(f"pages with {MANY} partitions and groups, against {FEW} (at most 3x):")
+        print(f"pages with {MANY} topics and groups (at most 50 ms), against {FEW}:")
         for path in PAGES:
             rounds = [(page_ms(many, path), page_ms(few, path)) for _ in range(PAGE_REQUESTS)]
             large, small = map(statistics.median, zip(*rounds, strict=True))
-            print(f"  {path:20} {large:6.1f} ms against {small:.1f} ms ({large / small:.1f}x); "
+            print(f"  {path:50} {large:6.1f} ms against {small:.1f} ms ({large / small:.1f}x); "
                   f"the first request: {rounds[0][0]:.1f} ms against {rounds[0][1]:.1f} ms")
 
 
@@ -254,8 +275,33 @@ def measure_searches(folder: Path) -> None:
         measure_producer(node)
 
 
+def measure_long_search(folder: Path) -> None:
+    with Console(folder, "long") as node:
+        node.vltava("topics", "create", "orders", "--partitions", "6")
+        records = int(SEARCH_GB * 1e9 / LONG_RECORD_BYTES)
+        node.vltava("bench", "produce", "--topic=orders", f"--records={records}", f"--size={LONG_RECORD_BYTES}")
+        node.stop()
+        node.start()
+        wait_for("the console", lambda: page_ms(node, "/records/orders"))
+        path, memory, times, last = search_path({"value": "a needle?"}), [node.resident_mb()], [time.monotonic()], b""
+        with node.get(path) as response:
+            for line in response:
+                if line.startswith(b"data:"):
+                    last = line
+                    memory.append(node.resident_mb())
+                    times.append(time.monotonic())
+        if json.loads(last.removeprefix(b"data:")).get("scanned") != records:
+            raise CheckError(f"the search did not read {records} records: {last[:2000]!r}")
+        with node.get(path) as response:
+            response.readline()
+        start = node.cpu_seconds()
+        time.sleep(1)
+        print(f"a search through {SEARCH_GB} GB: {times[-1] - times[0]:.1f} s, {len(times) - 1} progress events, "
+              f"{max(memory) - memory[0]:+.1f} MB; CPU time after cancelling: {node.cpu_seconds() - start:.2f} s")
+
+
 def main() -> None:
-    for measure in [measure_idle_memory, measure_pages, measure_searches]:
+    for measure in [measure_idle_memory, measure_pages, measure_searches, measure_long_search]:
         with tempfile.TemporaryDirectory(prefix="console-") as folder:
             measure(Path(folder))
     print("measured everything")

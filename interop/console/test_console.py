@@ -1,100 +1,39 @@
-"""Drives the system's headless Chromium through the console of three nodes.
+"""Drives the system's headless Chromium through the console of three nodes."""
 
-Every test fails on a script error, a violation of the content security policy, or markup that became an element.
-With SCREENSHOTS=DIRECTORY, every page is saved in both themes and at two widths.
-"""
-
-import contextlib
 import json
-import os
 import re
-import shutil
-import unittest
+from datetime import datetime, timedelta
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+from playwright.sync_api import Page, expect
 
+from browser import FAST_TIMERS, BrowserTest
 from nodes import MARKUP, ORDERS, Cluster, cluster
-
-TIMEOUT_MS = 40_000
-WIDE, NARROW = 1360, 400
-SCREENSHOTS = os.environ.get("SCREENSHOTS")
-# The page's timers run ten times as fast, so that the tests do not wait five seconds for each refresh.
-FAST_TIMERS = "{ const wait = setTimeout; window.setTimeout = (run, ms) => wait(run, ms / 10); }"
-REPORT_VIOLATIONS = "addEventListener('securitypolicyviolation', (it) => console.error('CSP: ' + it.violatedDirective))"
 
 
 def shape(url: str) -> str:
     """What the links to one kind of page have in common."""
     parts = urlsplit(url)
     path = re.sub(r"\d+", "N", parts.path).strip("/")
-    path = re.sub(r"^(topics|records|groups)/[^/]+", r"\1/NAME", path)
-    keys = {key for key, _ in parse_qsl(parts.query)} & {"edit", "class"}
+    path = re.sub(r"^(topics|records|groups|schemas)/[^/]+", r"\1/NAME", path)
+    keys = {key for key, _ in parse_qsl(parts.query)} & {"edit", "class", "broker"}
     return "/".join([path or "overview", *keys])
 
 
-class ConsoleTest(unittest.TestCase):
+class ConsoleTest(BrowserTest):
     cluster: Cluster
-    browser: Browser
 
     @classmethod
     def setUpClass(cls) -> None:
         cls.cluster = cls.enterClassContext(cluster())
-        chromium = cls.enterClassContext(sync_playwright()).chromium
-        browser = chromium.launch(executable_path=shutil.which("chromium"))
-        cls.browser = cls.enterClassContext(contextlib.closing(browser))
-        expect.set_options(timeout=TIMEOUT_MS)
-
-    def setUp(self) -> None:
-        self.problems: list[str] = []
-        self.context = self.enterContext(self.browser.new_context(viewport={"width": WIDE, "height": 860}))
-        self.context.set_default_timeout(TIMEOUT_MS)
-        self.context.add_init_script(REPORT_VIOLATIONS)
-        self.page = self.new_page()
-
-    def tearDown(self) -> None:
-        self.assertEqual(self.page.locator(".injected").count(), 0)
-        self.assertEqual(self.problems, [])
-
-    def new_page(self) -> Page:
-        page = self.context.new_page()
-        page.on("pageerror", lambda error: self.problems.append(f"{page.url}: {error}"))
-        page.on("console", lambda message: self.note(page, message.type, message.text))
-        return page
-
-    def note(self, page: Page, kind: str, text: str) -> None:
-        # Chromium also logs the status of a rejected form, and requests to a killed node.
-        if kind == "error" and not text.startswith("Failed to load resource"):
-            self.problems.append(f"{page.url}: {text}")
+        super().setUpClass()
 
     def open(self, path: str, node: int = 2, page: Page | None = None) -> None:
         (page or self.page).goto(f"http://{self.cluster.members[node - 1].console}/{path}")
 
-    def follow(self, name: str) -> None:
-        self.page.get_by_role("link", name=name, exact=True).first.click()
-
-    def press(self, name: str) -> None:
-        self.page.get_by_role("button", name=name, exact=True).first.click()
-
-    def fill(self, fields: dict[str, str], within: Locator | None = None) -> None:
-        for name, value in fields.items():
-            (within or self.page).locator(f'[name="{name}"]').fill(value)
-
-    def see(self, text: str) -> None:
-        expect(self.page.locator("main")).to_contain_text(text)
-        self.assertEqual(self.page.locator(".injected").count(), 0)
-
-    def save(self, name: str) -> None:
-        """Checks that the page fits a narrow window, and saves its screenshots."""
-        for width in (NARROW, WIDE):
-            self.page.set_viewport_size({"width": width, "height": 860})
-            if self.page.evaluate("document.documentElement.scrollWidth") > width:
-                self.problems.append(f"{self.page.url} is wider than {width} pixels")
-            for theme in ("dark", "light") if SCREENSHOTS else ():
-                self.page.emulate_media(color_scheme=theme)
-                file = re.sub(r"\W+", "-", name)[:60] + f"-{theme}-{width}.png"
-                self.page.screenshot(path=Path(SCREENSHOTS or "", file), full_page=True)
+    def open_options(self) -> None:
+        self.page.locator(".selection summary").press("Enter")
 
     def test_1_topics(self) -> None:
         self.open("topics")
@@ -134,6 +73,7 @@ class ConsoleTest(unittest.TestCase):
         self.press("Search")
         expect(self.page.locator("#results tbody tr")).to_have_count(1)
         self.save("search")
+        self.open_options()
         with self.page.expect_download() as download:
             self.press("Export JSON lines")
         self.assertEqual(json.loads(Path(download.value.path()).read_text())["key"], f"order-{ORDERS - 1}")
@@ -152,8 +92,74 @@ class ConsoleTest(unittest.TestCase):
         producer.get_by_role("button", name="Send again").click()
         expect(self.page.locator("#tail-rows tr")).to_have_count(2)
 
+    def test_3_records_fold_and_have_columns_and_local_times(self) -> None:
+        self.open("records/orders")
+        form, table, value = (self.page.locator(it).first.bounding_box() for it in (".selection", "table", "td.value"))
+        self.assertLess(form["height"], 40)
+        self.assertGreater(value["width"], table["width"] / 2)
+        self.save("orders")
+        cell = self.page.locator("td.value").first
+        cell.locator("summary").press("Enter")
+        expect(cell.locator(".json")).to_contain_text('"trace": 9007199254740993')
+        cell.locator(".json summary", has_text="customer").press("Enter")
+        expect(cell.get_by_role("link", name='"city"')).to_be_hidden()
+        self.save("unfolded")
+        cell.get_by_role("link", name='"sku"').first.click()
+        expect(self.page.locator("td.column").first).to_have_text("A-17, B-4")
+        self.save("columns")
+        self.press("Times in UTC")
+        self.open_options()
+        self.fill({"since": "2020-01-01 12:00"})
+        self.save("options")
+        self.press("Apply")
+        self.assertEqual(dict(parse_qsl(urlsplit(self.page.url).query)),
+                         {"since": "2020-01-01 12:00+05:30", "columns": "value.items[*].sku"})
+        time = self.page.locator(".when time").first
+        local = datetime.fromisoformat(time.get_attribute("data-utc")) + timedelta(hours=5.5)
+        expect(time).to_have_text(local.isoformat(" ", "milliseconds"))
+
+    def test_3_records_are_decoded_by_choice(self) -> None:
+        self.cluster.vltava("topics", "create", "sensors")
+        self.cluster.produce("sensors", [{"key": "0123456789abcdef", "value": f"\n{chr(len(MARKUP))}{MARKUP}"}])
+        self.open("records/sensors")
+        self.open_options()
+        self.page.get_by_label("Decode keys as").select_option("UUID")
+        self.page.get_by_label("Unfold all records").check()
+        self.press("Apply")
+        self.open_options()
+        self.follow("Decode with a Protobuf file")
+        chooser, file = self.page.locator("[type=file]"), {"name": "reading.proto", "mimeType": "text/plain"}
+        self.page.wait_for_load_state()
+        chooser.set_input_files({**file, "buffer": b" " * 300_000})
+        self.see("The upload is larger than 256 KiB.")
+        chooser.set_input_files({**file, "buffer": b"syntax = 'proto3'; message Reading { string room = 1; }"})
+        self.press("Decode")
+        expect(self.page.locator(".json")).to_contain_text(f'"room": {json.dumps(MARKUP)}')
+        self.save("decoded")
+        self.page.locator(".when a").click()
+        self.see("30313233-3435-3637-3839-616263646566")
+
+    def test_3_records_start_from_a_sample_or_a_copy(self) -> None:
+        self.open("records/customers/produce")
+        self.fill({"value": '{"id": "seven"}'})
+        self.press("Validate")
+        self.see("does not match the schema")
+        self.press("Fill in a sample")
+        self.press("Validate")
+        self.see("The record is valid.")
+        self.save("sample")
+        self.open("records/customers/0/0")
+        self.follow("Edit a copy")
+        self.fill({"value": self.page.locator("[name=value]").input_value().replace("Praha", "Brno")})
+        self.press("Produce")
+        self.see("offset 1")
+        self.see('"city": "Brno"')
+
     def test_4_groups(self) -> None:
-        self.open("groups")
+        self.open("topics/page-views")
+        self.follow("Consumers")
+        expect(self.page.locator("tbody tr")).to_have_count(1)
+        self.save("consumers")
         self.follow(MARKUP)
         expect(self.page.locator("h1")).to_contain_text(MARKUP)
         self.open("groups/billing/reset")
@@ -166,6 +172,10 @@ class ConsoleTest(unittest.TestCase):
         self.press("Reset the offsets")
         expect(self.page.locator(".flash")).to_be_visible()
         self.assertEqual(self.cluster.vltava("consume", "orders", "--group=billing", "--raw"), "")
+        self.follow("Delete")
+        self.fill({"confirm": "billing"}, self.page.locator("form[action$='/delete-offsets']"))
+        self.press("Delete the offsets")
+        self.see("Deleted the group's offsets in orders.")
 
     def test_5_schemas(self) -> None:
         self.open("schemas/customers-value/diff")
@@ -175,6 +185,24 @@ class ConsoleTest(unittest.TestCase):
         self.press("Check")
         self.see("The schema is not compatible.")
         self.save("incompatible")
+        self.open("schemas")
+        self.follow("Register a schema")
+        self.fill({"subject": "refunds-value"})
+        self.press("Continue")
+        self.fill({"schema": '{"type": "enum", "name": "Reason", "symbols": ["LATE", "BROKEN"]}'})
+        self.press("Check")
+        expect(self.page.locator("ins", has_text="BROKEN")).to_be_visible()
+        self.save("register")
+        self.press("Register")
+        self.follow("Manage")
+        self.page.locator("[name=level]").select_option("FULL")
+        self.press("Set the level")
+        self.follow("Schemas")
+        expect(self.page.locator("tr", has_text="refunds-value")).to_contain_text("Avro 1 FULL")
+        self.open("schemas/refunds-value/manage")
+        self.fill({"confirm": "refunds-value"})
+        self.press("Delete")
+        self.see("Deleted version 1 of refunds-value.")
 
     def test_6_connect(self) -> None:
         self.context.add_init_script(FAST_TIMERS)
@@ -188,6 +216,40 @@ class ConsoleTest(unittest.TestCase):
         self.see("lines paused")
         self.press("Resume")
         self.see("lines running")
+
+    def test_6_connector_with_a_failed_task_is_red(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.open("create-connector", 1)
+        self.page.get_by_role("link", name="FileStreamSink").click()
+        self.fill({"name": "archive", "config.file": "archive.txt", "config.topics": "page-views"})
+        self.press("Create the connector")
+        self.open("topics/page-views/connectors")
+        self.see("1 failed")
+        expect(self.page.locator("tbody .badge").first).to_have_class("badge bad")
+        expect(self.page.locator("tbody")).not_to_contain_text("`")
+        self.save("failed-connector")
+
+    def test_7_brokers(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.open("brokers/2?q=message.max")
+        self.follow("Edit message.max.bytes")
+        self.fill({"value": "2097152"})
+        self.press("Save")
+        self.see("2097152 2 MiB")
+        self.follow("Preview a drain")
+        self.see("Too few brokers remain")
+        self.open("topics/payments/manage")
+        self.fill({"factor": "2"})
+        self.press("Preview")
+        expect(self.page.locator("#moves tbody tr")).to_have_count(3)
+        self.fill({"confirm": "payments"})
+        self.save("factor")
+        self.press("Start")
+        self.see("payments to 2 done")
+        self.see("3 of 3 partitions")
+        self.follow("Preview a rebalance")
+        self.press("Start")
+        self.see("Rebalance the cluster done")
 
     def test_7_security(self) -> None:
         self.open("security/create-user")
@@ -203,6 +265,14 @@ class ConsoleTest(unittest.TestCase):
         self.fill({"user": "alice", "producer_byte_rate": "1048576"})
         self.press("Save the quota")
         self.see("1 MiB/s")
+        self.open("topics/orders/acls")
+        self.follow("Add ACLs")
+        self.fill({"principal": "User:billing"})
+        self.page.get_by_label("READ", exact=True).check()
+        self.press("Add the ACLs")
+        self.open("topics/orders/acls")
+        expect(self.page.locator("tbody tr")).to_contain_text("User:billing")
+        self.save("topic-acls")
         self.open("clients")
         self.see(MARKUP)
 

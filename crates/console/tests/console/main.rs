@@ -2,12 +2,15 @@
 
 mod support;
 
+mod brokers;
 mod client_metrics;
 mod cluster;
 mod connect;
 mod every_route;
 mod groups;
+mod links;
 mod record_contents;
+mod record_views;
 mod records;
 mod schemas;
 mod security;

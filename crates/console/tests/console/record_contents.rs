@@ -73,10 +73,10 @@ async fn aborted_and_pending_records_are_marked_and_markers_are_no_lag() {
         let page = browser.json("/groups").await;
         [0, 1, 2].map(|index| page["groups"][index]["lag"]["records"].clone())
     };
-    eventually("only the group with an unread record lags", async || lags().await == [4, 0, 0]).await;
+    eventually("only the group with an unread record lags", async || lags().await == [1, 0, 0]).await;
     producer.begin_transaction().unwrap();
     send(&producer, b"k", "v").await;
-    assert_eq!(lags().await, [5, 4, 2]);
+    assert_eq!(lags().await, [2, 1, 1]);
 
     let expected = json!(["aborted", null, "aborted", "pending"]);
     assert_eq!(exported(&browser, "", "transaction").await, expected);

@@ -8,14 +8,14 @@ use testkit::TestBroker;
 
 use crate::support::{Browser, MARKUP, admin, create_topic, open, start};
 
-struct Setup {
-    broker: TestBroker,
-    registry: Registry,
-    client: Client,
-    browser: Browser,
+pub struct Setup {
+    pub broker: TestBroker,
+    pub registry: Registry,
+    pub client: Client,
+    pub browser: Browser,
 }
 
-async fn setup() -> Setup {
+pub async fn setup() -> Setup {
     let broker = TestBroker::in_memory().await;
     let servers = broker.address().to_string();
     let keys = [("listeners", "http://127.0.0.1:0"), ("kafkastore.bootstrap.servers", &servers)];
@@ -123,4 +123,28 @@ async fn records_are_encoded_decoded_and_searched_with_their_schemas() {
     registry.stop().await;
     let page = browser.json("/records/orders?value=absent").await;
     assert!(page["warnings"][0].as_str().unwrap().contains("cannot reach the Schema Registry"), "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_checked_schema_is_registered_and_a_deleted_one_keeps_its_id() {
+    let Setup { broker: _broker, registry: _registry, client, browser } = setup().await;
+    let register = async |checked: &str, sent: &str| {
+        let page = browser.post("/schemas/s/check?as=json", &[("type", "AVRO"), ("schema", checked)]).await;
+        let page: Value = serde_json::from_str(&page.text).unwrap();
+        let fields = [("type", "AVRO"), ("schema", sent), ("checked", page["checked"].as_str().unwrap())];
+        browser.post("/schemas/s/register", &fields).await.status
+    };
+    let [int, long, string] = [r#""int""#, r#""long""#, r#""string""#];
+    assert_eq!([register(int, long).await, register(int, int).await, register(string, string).await], [422, 303, 422]);
+    browser.submit("/schemas/s/level", &[("level", "NONE")]).await;
+    assert_eq!(register(string, string).await, 303);
+    assert_eq!(browser.json("/schemas").await["details"], json!([{"schema_type": "Avro", "latest_version": 2, "level": "NONE"}]));
+    browser.submit("/schema-level", &[("level", "FULL")]).await;
+    assert!(browser.submit("/schemas/s/level", &[]).await.contains("FULL"));
+    for (version, confirm, status) in [("2", "x", 422), ("", "s", 422), ("two", "s", 422), ("2", "s", 303)] {
+        assert_eq!(browser.post("/schemas/s/delete", &[("version", version), ("confirm", confirm)]).await.status, status);
+    }
+    assert_eq!(client.versions("s", false).await.unwrap(), [1]);
+    assert!(browser.submit("/schemas/s/delete", &[("version", "all"), ("confirm", "s")]).await.contains("No subjects"));
+    assert_eq!(browser.json("/schema-ids/2").await["schema"], string);
 }

@@ -141,3 +141,17 @@ impl Page {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 }
+
+/// The fields of the produce form, as a browser would submit them.
+pub fn produce_fields(html: &str) -> Vec<(String, String)> {
+    let patterns = [
+        r#"<input name="(\w+)" value="([^"]*)""#,
+        r#"<input type="checkbox" name="(\w+)" value="(true)" checked"#,
+        r#"<textarea name="(\w+)"[^>]*>\n([^<]*)"#,
+        r#"<select name="(\w+)">(?:\s*<option[^<]*</option>)*\s*<option value="(\w+)" selected"#,
+    ];
+    let escapes = [("&#34;", "\""), ("&#39;", "'"), ("&#60;", "<"), ("&#62;", ">"), ("&#38;", "&"), ("\r", "\n"), ("\n", "\r\n")];
+    let unescape = |text: &str| escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    let patterns = patterns.map(|pattern| regex::Regex::new(pattern).expect("a valid pattern"));
+    patterns.iter().flat_map(|it| it.captures_iter(html)).map(|it| (it[1].to_owned(), unescape(&it[2]))).collect()
+}

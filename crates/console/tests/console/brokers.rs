@@ -1,0 +1,83 @@
+//! The configuration of a broker, and plans that move replicas.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use testkit::{TestCluster, eventually};
+use vltava_client::{Admin, AdminConfig, Execution, NewTopic};
+
+use crate::support::{self, Browser, Page};
+
+async fn preview(browser: &Browser, goal: &str) -> Value {
+    browser.json(&format!("/move-replicas?{goal}")).await
+}
+
+async fn start(browser: &Browser, goal: &str, preview: &Value) -> Page {
+    let fields = goal.split('&').filter_map(|pair| pair.split_once('='));
+    let fields = fields.chain([("plan", preview["plan"].as_str().unwrap()), ("throttle", "1"), ("confirm", "t")]);
+    browser.post("/move-replicas", &Vec::from_iter(fields)).await
+}
+
+/// Runs a plan, and checks that the partitions end where the preview has shown them. Returns the number of moves.
+async fn run(browser: &Browser, goal: &str) -> usize {
+    let plan = preview(browser, goal).await;
+    let page = start(browser, goal, &plan).await;
+    assert_eq!(page.status, 303, "{}", page.text);
+    let status = async || browser.json("/operations/reassignments").await["run"].take();
+    eventually(goal, async || status().await["state"] != "running").await;
+    assert_eq!(status().await["state"], "done", "{}", status().await);
+    let moves = plan["moves"].as_array().unwrap();
+    eventually("the new replicas, and no throttle", async || {
+        let topic = browser.json("/topics/t").await;
+        moves.iter().all(|it| topic["partitions"][it["partition"].as_u64().unwrap() as usize]["replicas"] == it["to"])
+            && !browser.html("/topics/t/config?q=throttled").await.contains("This topic")
+    })
+    .await;
+    moves.len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
+    let mut cluster = TestCluster::combined(3).start().await;
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).unwrap();
+    let topic = NewTopic::assigned("t", BTreeMap::from_iter((0..3).map(|partition| (partition, vec![1]))));
+    assert!(admin.create_topics([topic.config("min.insync.replicas", "2")], Execution::Apply).await["t"].is_ok());
+    let browser = support::start(&cluster.address(1).to_string(), &[]).await;
+    eventually("the topic", async || browser.get("/records/t").await.status == 200).await;
+    browser.submit("/records/t/produce", &[("value", "kept")]).await;
+    let outdated = preview(&browser, "goal=drain&broker=1").await;
+    assert_eq!(run(&browser, "goal=rebalance").await, 2);
+    assert!(start(&browser, "goal=drain&broker=1", &outdated).await.text.contains("has changed since the preview"));
+    for factor in [3, 2] {
+        assert_eq!(run(&browser, &format!("goal=factor&topic=t&factor={factor}")).await, 3);
+    }
+    for (factor, check) in [(1, "under-min-isr"), (4, "too-few-brokers")] {
+        let goal = format!("goal=factor&topic=t&factor={factor}");
+        let plan = preview(&browser, &goal).await;
+        assert_eq!((&plan["findings"][0]["check"], start(&browser, &goal, &plan).await.status), (&json!(check), 422));
+    }
+    assert!(run(&browser, "goal=drain&broker=3").await > 0);
+    eventually("an empty broker", async || browser.json("/brokers/3").await["node"]["replicas"] == 0).await;
+
+    cluster.kill(3).await;
+    eventually("a fenced broker", async || browser.json("/brokers/3").await["node"]["state"] == "Down").await;
+    let stuck = admin.move_partitions([(types::TopicPartition::new("t", 0), vec![1, 3])]).await;
+    assert!(stuck.values().all(Result::is_ok), "{stuck:?}");
+    assert_eq!(run(&browser, "goal=cancel").await, 1);
+    assert!(browser.html("/records/t").await.contains("kept"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dynamic_key_is_set_for_one_broker_or_all_and_removed() {
+    const KEY: &str = "message.max.bytes";
+    let (_broker, browser) = support::open().await;
+    let path = format!("/brokers/{}", browser.json("/brokers").await["brokers"][0]["id"]);
+    for (scope, value, reset, expected) in [("cluster", "5000", "", "5000"), ("broker", "6000", "", "6000"), ("broker", "", "true", "5000")] {
+        browser.submit(&format!("{path}/config"), &[("key", KEY), ("scope", scope), ("value", value), ("reset", reset)]).await;
+        eventually(expected, async || browser.json(&format!("{path}?q={KEY}")).await["entries"][0]["value"] == expected).await;
+    }
+    for (key, value) in [(KEY, "many"), ("node.id", "7")] {
+        assert_eq!(browser.post(&format!("{path}/config"), &[("key", key), ("value", value)]).await.status, 422);
+    }
+}
