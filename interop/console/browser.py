@@ -11,7 +11,7 @@ import shutil
 import unittest
 from pathlib import Path
 
-from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright  # type: ignore[import-not-found]
 
 TIMEOUT_MS = 40_000
 WIDE, NARROW = 1360, 400

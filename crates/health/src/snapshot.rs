@@ -153,7 +153,7 @@ impl Snapshot {
         }
         if parts.disks {
             step(3, "the log directories");
-            snapshot.read_directories(admin, style).await?;
+            snapshot.read_directories(admin, None, style).await?;
         }
         step(4, "the partitions");
         snapshot.read_partitions(admin, topics, parts.reassignments).await?;
@@ -168,15 +168,16 @@ impl Snapshot {
     /// Reads only what a plan needs: brokers, disks and replicas. With `topic`, it reads that topic and its settings.
     pub async fn read_layout(admin: &Admin, topic: Option<&str>, style: Style) -> Result<Snapshot, ReadError> {
         let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
-        snapshot.read_directories(admin, style).await?;
         if let Some(topic) = topic {
             snapshot.add_topics(admin, vec![topic.to_owned()], true).await?;
         } else {
             let count = snapshot.count_partitions(admin).await;
-            let topics = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
-            snapshot.read_partitions(admin, topics, true).await?;
+            let mut reassignments = admin.list_partition_reassignments(None).await?;
+            admin.describe_all_topics().await?.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
             snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         }
+        let selected = topic.map(|_| snapshot.select(|_| true));
+        snapshot.read_directories(admin, selected.as_deref(), style).await?;
         Ok(snapshot)
     }
 
@@ -280,8 +281,8 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn read_directories(&mut self, admin: &Admin, style: Style) -> Result<(), ReadError> {
-        for (id, directories) in admin.describe_log_dirs(self.alive()).await {
+    async fn read_directories(&mut self, admin: &Admin, partitions: Option<&[TopicPartition]>, style: Style) -> Result<(), ReadError> {
+        for (id, directories) in admin.describe_log_dirs_of(self.alive(), partitions).await {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }
         Ok(())

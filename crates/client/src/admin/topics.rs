@@ -266,6 +266,19 @@ impl Admin {
         only(CALL, outcome.await)
     }
 
+    /// Describes all topics that the caller may describe, in the order of their names, with one Metadata request. The
+    /// descriptions have no eligible leader replicas.
+    pub async fn describe_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
+        const CALL: &str = "describe_all_topics";
+        let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
+        let outcome = self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
+            let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
+            topics.sort_by(|a, b| a.name.cmp(&b.name));
+            vec![((), answer(response.error_code, None, topics))]
+        });
+        only(CALL, outcome.await)
+    }
+
     /// Describes topics by their names. A topic that is missing is UNKNOWN_TOPIC_OR_PARTITION.
     pub async fn describe_topics<N: Into<String>>(
         &self,
