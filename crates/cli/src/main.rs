@@ -34,6 +34,7 @@ enum Command {
     Schemas(commands::schemas::Schemas),
     Configs(commands::configs::Configs),
     Cluster(commands::cluster::Cluster),
+    Mirrors(commands::mirrors::Mirrors),
     Quorum(commands::quorum::Quorum),
     Features(commands::features::Features),
     #[command(name = "logdirs")]
@@ -82,6 +83,7 @@ fn main() -> ExitCode {
         Command::Schemas(command) => command.run(),
         Command::Configs(command) => command.run(),
         Command::Cluster(command) => command.run(),
+        Command::Mirrors(command) => command.run(),
         Command::Quorum(command) => command.run(),
         Command::Features(command) => command.run(),
         Command::LogDirs(command) => command.run(),

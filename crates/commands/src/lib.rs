@@ -14,6 +14,7 @@ pub mod features;
 pub mod groups;
 pub mod log;
 pub mod logdirs;
+pub mod mirrors;
 pub mod partitions;
 pub mod profile;
 pub mod quorum;

@@ -45,6 +45,8 @@ const INNER_SHARES: &[Share] = &[
     ("socket.request.max.bytes", 4, 1),
     // A quarter of what all have, where a table of them is a third full.
     ("vltava.max.producers.per.partition", 1, 512),
+    // Of the program's ten parts.
+    ("vltava.mirror.memory.bytes", 2, 1),
     ("log.cleaner.io.buffer.size", 1, 1),
 ];
 

@@ -169,7 +169,7 @@ const COMMANDS: Layers = &[
     &["groups", "quorum", "schemas", "topics"],
     &["transactions"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
-      "partitions", "profile", "quotas", "stdio", "tokens", "users"],
+      "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
 
 const NODE: Layers = &[&["format", "restore", "service"], &["registry", "worker"], &["serve"], &["dev", "store_check"]];

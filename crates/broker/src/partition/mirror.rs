@@ -60,7 +60,7 @@ impl Partition {
 
     /// Where the records of this leader epoch start. Mirrored batches keep the source's lower epochs, so they come
     /// before that offset, although they were appended after `elected_at`.
-    pub(super) fn start_of_own_records(&self, epoch: LeaderEpoch, elected_at: Offset) -> Offset {
+    pub(crate) fn start_of_own_records(&self, epoch: LeaderEpoch, elected_at: Offset) -> Offset {
         if self.mirroring.epoch.load(Ordering::Acquire) != epoch {
             return elected_at;
         }

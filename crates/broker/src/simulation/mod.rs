@@ -22,6 +22,7 @@ mod history;
 mod integrity;
 mod invariants;
 mod machine;
+mod mirrors;
 mod network;
 mod operations;
 pub(crate) mod power_cuts;

@@ -10,8 +10,10 @@ use config::Settings;
 use types::NodeId;
 use wire::{ApiKey, ApiVersionsRequest, Encoded, frame};
 
+use super::mirrors;
 use super::network::{End, Network};
 use super::shape::node_of;
+use crate::peers::foreign::FOREIGN_SOFTWARE_NAME;
 use crate::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
 use crate::tasks::{self, BoxFuture};
 
@@ -51,7 +53,7 @@ impl Dialer {
     async fn handshake(&self, address: &Address) -> Result<Dialed, PeerError> {
         let mut end = self.connect((node_of(&address.host), address.port)).await?;
         let request = ApiVersionsRequest {
-            client_software_name: SOFTWARE_NAME.into(),
+            client_software_name: if self.node == mirrors::FOREIGN_HOST { FOREIGN_SOFTWARE_NAME } else { SOFTWARE_NAME }.into(),
             client_software_version: "1".into(),
             ..Default::default()
         };
@@ -71,6 +73,10 @@ impl Transport for Dialer {
     }
 
     fn reconfigure(&self, _: &Arc<Settings>) {}
+
+    fn foreign(&self, config: &vltava_client::ClientConfig) -> Arc<dyn Transport> {
+        mirrors::transport(config)
+    }
 }
 
 impl Link for End {

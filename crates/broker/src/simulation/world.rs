@@ -132,6 +132,9 @@ impl World {
 
     /// Lets everything happen that happens in this time.
     pub(super) fn run_for(&mut self, ms: u64) {
+        if super::mirrors::run_both(self, ms) {
+            return;
+        }
         let until = self.clock.monotonic() + Duration::from_millis(ms);
         let mut at_once = 0;
         loop {

@@ -1,0 +1,78 @@
+//! `vltava mirrors create|alter`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted};
+use terminal::parse;
+use vltava_client::Admin;
+use wire::MirrorRequest;
+use wire::mirror_request::Setting;
+
+use super::{Named, source};
+
+#[derive(Debug, Args)]
+pub(super) struct Configure {
+    #[command(flatten)]
+    mirror: Named,
+    /// A file with Kafka client properties for the source cluster. Its key stores and variables are read here.
+    #[arg(long, value_name = "FILE")]
+    source: Option<PathBuf>,
+    /// Regular expressions for whole topic names, separated by commas [default: all].
+    #[arg(long, value_name = "PATTERNS")]
+    topics: Option<String>,
+    /// The same for the groups whose offsets are copied [default: all].
+    #[arg(long, value_name = "PATTERNS")]
+    groups: Option<String>,
+    /// Also copy the ACLs of topics, groups and transactional ids.
+    #[arg(long)]
+    acls: bool,
+    /// The bytes per second that each broker may fetch, such as 50MB; 0 is unlimited.
+    #[arg(long, value_name = "SIZE", value_parser = parse::bytes)]
+    rate: Option<usize>,
+    /// Another setting of the mirror, such as topics.exclude=tmp.*; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
+    config: Vec<(String, String)>,
+    /// For the way back: save and remove the records of existing topics that the source does not have.
+    #[arg(long)]
+    truncate: bool,
+    /// Check the settings and the rights at the source, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Configure {
+    pub(super) async fn run(self, admin: &Admin, action: &str, done: &str) -> Result<Report, Failure> {
+        let mut pairs = self.source.as_deref().map(source::read).transpose()?.unwrap_or_default();
+        let flags = [
+            ("topics.include", self.topics),
+            ("groups.include", self.groups),
+            ("acls.sync", self.acls.then(|| "true".to_owned())),
+            ("bytes.per.second", self.rate.map(|rate| rate.to_string())),
+        ];
+        pairs.extend(flags.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).chain(self.config));
+        if let Some((key, _)) = pairs.iter().find(|(_, value)| value.len() > wire::MAX_TEXT_LENGTH) {
+            return Err(Failure::usage(format!("{key} is longer than 32 KiB; a trust store needs only the source's CA")));
+        }
+        let settings = pairs.into_iter().map(|(name, value)| Setting { name: name.into(), value: value.into(), ..Default::default() });
+        let (dry_run, truncate) = (self.dry_run, self.truncate);
+        let request = MirrorRequest { settings: settings.collect(), dry_run, truncate, ..self.mirror.request(action) };
+        let response = health::mirrors::request(admin, &request).await?;
+        let mut report = self.mirror.report(&response);
+        let Some(mirror) = response.mirrors.first().filter(|_| response.blockers.is_empty()) else { return Ok(report) };
+        let mut table = Table::new(&["TOPIC", "PARTITIONS", "ACTION"]);
+        for topic in &mirror.topics {
+            let action = match topic.truncated_records {
+                _ if topic.state != "rewinding" => "create".to_owned(),
+                0 => "continue the existing topic".to_owned(),
+                count => format!("save and truncate {}, then continue", counted(count, "record")),
+            };
+            table.row([topic.name.to_string(), topic.partitions.len().to_string(), action]);
+        }
+        report.table(&table, "no topics to add");
+        let (groups, done) = (counted(mirror.group_count, "group"), if dry_run { "checked, nothing changed" } else { done });
+        report.line(format!("mirror {}: {done}; source cluster {}, {groups} with offsets", mirror.name, mirror.source_cluster_id));
+        Ok(report)
+    }
+}

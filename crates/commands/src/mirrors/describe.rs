@@ -1,0 +1,128 @@
+//! `vltava mirrors list|describe`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use health::finding::some_of;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, counted, dash};
+use vltava_client::Admin;
+use wire::mirror_response::{Mirror, Topic};
+
+use super::Named;
+
+/// Show the state and the lag of each topic.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava mirrors describe old
+  vltava mirrors describe old --partitions")]
+pub(super) struct Describe {
+    #[command(flatten)]
+    mirror: Named,
+    /// Show the offsets of each partition.
+    #[arg(long)]
+    partitions: bool,
+}
+
+pub(super) fn known(number: i64) -> Option<i64> {
+    Some(number).filter(|it| *it >= 0)
+}
+
+pub(super) fn seconds(ms: i64) -> String {
+    dash(known(ms).map(|ms| format!("{:.1}", ms as f64 / 1_000.0)))
+}
+
+/// The lag of all topics in records, if it is known.
+pub(super) fn total_lag(mirror: &Mirror) -> Option<i64> {
+    mirror.topics.iter().try_fold(0, |sum: i64, it| Some(sum.saturating_add(known(it.lag_records)?)))
+}
+
+pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
+    let (mirrors, mut report) = (health::mirrors::describe(admin).await?, Report::new());
+    let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
+    for it in &mirrors {
+        let (topics, problems) = (it.topics.len().to_string(), health::mirrors::findings(it).len().to_string());
+        table.row([it.name.to_string(), it.state.to_string(), it.source_cluster_id.to_string(), topics, dash(total_lag(it)), problems]);
+    }
+    report.table(&table, "no mirrors");
+    report.set("mirrors", mirrors.iter().map(document).collect::<Vec<_>>());
+    Ok(report)
+}
+
+impl Describe {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let response = health::mirrors::request(admin, &self.mirror.request("describe")).await?;
+        let mut report = self.mirror.report(&response);
+        for mirror in &response.mirrors {
+            report.line(format!("mirror {}: {}", mirror.name, mirror.state));
+            mirror.settings.iter().for_each(|it| report.line(format!("  {}={}", it.name, it.value)));
+            report.line("");
+            report.table(&if self.partitions { partitions(mirror) } else { topics(mirror) }, "no topics");
+            if mirror.sync_age_ms >= 0 && mirror.state != "stopped" {
+                let (groups, age) = (counted(mirror.group_count, "group"), seconds(mirror.sync_age_ms));
+                report.line(format!("the offsets of {groups} were copied {age} s ago"));
+            }
+            let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            for topic in mirror.topics.iter().filter(|it| !it.error.is_empty()) {
+                by_error.entry(&topic.error).or_default().push(&topic.name);
+            }
+            by_error.iter().for_each(|(error, topics)| report.line(format!("{}: {error}", some_of(topics))));
+            let others = mirror.problems.iter().filter(|it| by_error.keys().all(|error| !error.contains(it.as_str())));
+            others.for_each(|problem| report.line(problem));
+        }
+        Ok(report)
+    }
+}
+
+pub(super) fn topics(mirror: &Mirror) -> Table {
+    let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "LAG-SECONDS"]);
+    for it in &mirror.topics {
+        table.row([it.name.to_string(), it.state.to_string(), it.partitions.len().to_string(), dash(known(it.lag_records)), seconds(it.lag_ms)]);
+    }
+    table
+}
+
+fn partitions(mirror: &Mirror) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "STATE", "COPIED-END", "SOURCE-END"]);
+    for topic in &mirror.topics {
+        for it in &topic.partitions {
+            let [own, source] = [it.end_offset, it.source_end_offset].map(|offset| dash(known(offset)));
+            table.row([topic.name.to_string(), it.partition_index.to_string(), topic.state.to_string(), own, source]);
+        }
+    }
+    table
+}
+
+pub(super) fn document(mirror: &Mirror) -> Value {
+    json!({
+        "name": mirror.name.as_str(),
+        "state": mirror.state.as_str(),
+        "source_cluster_id": mirror.source_cluster_id.as_str(),
+        "settings": mirror.settings.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect::<BTreeMap<_, _>>(),
+        "problems": mirror.problems.iter().map(|it| it.as_str()).collect::<Vec<_>>(),
+        "groups": mirror.group_count,
+        "sync_age_ms": known(mirror.sync_age_ms),
+        "topics": mirror.topics.iter().map(topic_document).collect::<Vec<_>>(),
+    })
+}
+
+fn topic_document(topic: &Topic) -> Value {
+    let partitions = topic.partitions.iter().map(|it| {
+        json!({
+            "partition": it.partition_index,
+            "end_offset": known(it.end_offset),
+            "source_end_offset": known(it.source_end_offset),
+            "aborted_transactions": it.aborted_transactions,
+        })
+    });
+    json!({
+        "name": topic.name.as_str(),
+        "state": topic.state.as_str(),
+        "error": Some(topic.error.as_str()).filter(|it| !it.is_empty()),
+        "lag": known(topic.lag_records),
+        "lag_ms": known(topic.lag_ms),
+        "truncated_records": topic.truncated_records,
+        "partitions": partitions.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,115 @@
+//! `vltava mirrors`: copies another cluster's topics with their offsets, and switches applications over to the copy.
+
+mod configure;
+mod describe;
+mod source;
+mod switch;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use vltava_client::Admin;
+use wire::{MirrorRequest, MirrorResponse};
+
+/// The default timeout of a request. The broker may have to wait for the source, and then has the better error.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Copy topics from another Kafka cluster with their offsets, for a migration or for disaster recovery.
+#[derive(Debug, Args)]
+pub struct Mirrors {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Start copying from a source cluster into this one.
+    #[command(
+        mut_arg("source", |source| source.required(true)),
+        after_help = "Examples:
+  vltava mirrors create old --source source.properties --topics 'orders.*' --dry-run
+  vltava mirrors create back --source standby.properties --truncate     the way back after a failover"
+    )]
+    Create(configure::Configure),
+    /// Change a mirror's settings or credentials.
+    #[command(after_help = "Examples:
+  vltava mirrors alter old --rate 50MB
+  vltava mirrors alter old --source rotated.properties")]
+    Alter(configure::Configure),
+    /// List the mirrors.
+    #[command(after_help = "Examples:\n  vltava mirrors list")]
+    List,
+    Describe(describe::Describe),
+    /// Stop fetching. The topics stay read-only.
+    #[command(after_help = "Examples:\n  vltava mirrors pause old")]
+    Pause(Named),
+    /// Continue a paused mirror, and try its failed topics again.
+    #[command(after_help = "Examples:\n  vltava mirrors resume old")]
+    Resume(Named),
+    Promote(switch::Promote),
+    /// Make the topics writable now, without the source. Records that were not copied are lost.
+    #[command(after_help = "Examples:
+  vltava mirrors failover old --dry-run     shows what would be lost
+  vltava mirrors failover old")]
+    Failover(switch::Switch),
+    /// Delete a mirror and its credentials after the switch. The topics stay.
+    #[command(after_help = "Examples:\n  vltava mirrors delete old")]
+    Delete(Named),
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The mirror.
+    #[arg(value_name = "MIRROR")]
+    name: String,
+}
+
+impl Mirrors {
+    /// Runs the command.
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        let Mirrors { connect, verb } = self;
+        connect.run(async |admin: Admin| {
+            // An unreachable cluster is reported within the usual timeout.
+            admin.nodes().await?;
+            let admin = if connect.timeout_ms.is_none() { admin.within(TIMEOUT) } else { admin };
+            match verb {
+                Verb::Create(verb) => verb.run(&admin, "create", "created").await,
+                Verb::Alter(verb) => verb.run(&admin, "alter", "altered").await,
+                Verb::List => describe::list(&admin).await,
+                Verb::Describe(verb) => verb.run(&admin).await,
+                Verb::Pause(verb) => verb.run(&admin, "pause").await,
+                Verb::Resume(verb) => verb.run(&admin, "resume").await,
+                Verb::Promote(verb) => verb.run(&admin).await,
+                Verb::Failover(verb) => verb.run(&admin, None).await,
+                Verb::Delete(verb) => verb.run(&admin, "delete").await,
+            }
+        })
+    }
+}
+
+impl Named {
+    fn request(&self, action: &str) -> MirrorRequest {
+        MirrorRequest { action: action.into(), name: self.name.as_str().into(), ..Default::default() }
+    }
+
+    async fn run(self, admin: &Admin, action: &str) -> Result<Report, Failure> {
+        let mut report = self.report(&health::mirrors::request(admin, &self.request(action)).await?);
+        report.line(format!("mirror {}: {action}d", self.name));
+        Ok(report)
+    }
+
+    /// Starts a report: the response's notes are warnings, and its blockers are errors.
+    fn report(&self, response: &MirrorResponse) -> Report {
+        let mut report = Report::new();
+        response.notes.iter().for_each(|note| terminal::warn(&terminal::visible(note)));
+        response.blockers.iter().for_each(|blocker| report.refuse("mirror", &self.name, blocker));
+        report.set("mirrors", response.mirrors.iter().map(describe::document).collect::<Vec<_>>());
+        report
+    }
+}

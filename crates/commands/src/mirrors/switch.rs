@@ -1,0 +1,142 @@
+//! `vltava mirrors promote|failover`. Both repeat one request until nothing blocks it, so they can be interrupted and
+//! run again.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Args;
+use terminal::exit::Failure;
+use terminal::output::{Report, counted, explain};
+use tokio::time::Instant;
+use vltava_client::{Admin, AdminError, ErrorCode};
+use wire::mirror_response::Mirror;
+use wire::{MirrorRequest, MirrorResponse};
+
+use super::Named;
+use super::describe::{seconds, topics, total_lag};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Without a terminal, progress is a line this often.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Make the topics writable without losing a record. Waits until the source's producers and consumers have stopped.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava mirrors promote old --dry-run      shows what it would wait for
+  vltava mirrors promote old --topics 'orders.*'")]
+pub(super) struct Promote {
+    #[command(flatten)]
+    switch: Switch,
+    /// How long the source's topics must have received no record.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    idle: u32,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Switch {
+    #[command(flatten)]
+    mirror: Named,
+    /// Only the topics that match these regular expressions. The mirror continues with the others.
+    #[arg(long, value_name = "PATTERNS", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    topics: Option<String>,
+    /// Give up after this time.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    wait: u32,
+    /// Show the state, and switch nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Promote {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        self.switch.run(admin, Some(self.idle)).await
+    }
+}
+
+impl Switch {
+    /// A promotion has an idle time, and a failover has none.
+    pub(super) async fn run(self, admin: &Admin, idle: Option<u32>) -> Result<Report, Failure> {
+        let request = MirrorRequest {
+            topics: self.topics.clone().unwrap_or_default().into(),
+            dry_run: self.dry_run,
+            quiet_ms: i64::from(idle.unwrap_or(0)) * 1_000,
+            ..self.mirror.request(if idle.is_some() { "promote" } else { "failover" })
+        };
+        let response = self.repeat(admin, &request).await;
+        terminal::end_progress();
+        let response = response?;
+        let mut report = self.mirror.report(&response);
+        let Some(mirror) = response.mirrors.first() else { return Ok(report) };
+        report.table(&topics(mirror), "no topics");
+        if !response.blockers.is_empty() {
+            return Ok(report);
+        }
+        match total_lag(mirror) {
+            _ if idle.is_none() => report_loss(mirror, &mut report),
+            Some(lag @ 1..) => {
+                let message = format!(
+                    "the source has {} that were not copied: stop its producers; `vltava mirrors describe {} --partitions` has the offsets",
+                    counted(lag, "record"),
+                    mirror.name
+                );
+                report.refuse("mirror", &mirror.name, message);
+            }
+            _ => {}
+        }
+        let outcome = if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
+        report.line(format!("mirror {}: {} {outcome}", mirror.name, counted(mirror.topics.len(), "topic")));
+        Ok(report)
+    }
+
+    async fn repeat(&self, admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
+        let deadline = Instant::now() + Duration::from_secs(self.wait.into());
+        let (mut pause, mut next_line) = (FIRST_PAUSE, Instant::now());
+        loop {
+            let result = health::mirrors::request(admin, request).await;
+            let reason = match &result {
+                _ if self.dry_run || Instant::now() >= deadline => return result,
+                Ok(response) if !response.blockers.is_empty() => progress(response),
+                Err(error) if may_pass(error) => explain(error),
+                _ => return result,
+            };
+            let line = terminal::visible(&format!("waiting: {reason}"));
+            if std::io::stderr().is_terminal() {
+                terminal::progress(&line.chars().take(terminal::width().unwrap_or(80).saturating_sub(1)).collect::<String>());
+            } else if Instant::now() >= next_line {
+                terminal::note(&line);
+                next_line = Instant::now() + LINE_INTERVAL;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+}
+
+fn may_pass(error: &AdminError) -> bool {
+    use ErrorCode::{BrokerNotAvailable, InvalidUpdateVersion};
+    !matches!(error, AdminError::Refused { code, .. } if !code.is_retriable() && !matches!(code, BrokerNotAvailable | InvalidUpdateVersion))
+}
+
+fn progress(response: &MirrorResponse) -> String {
+    let lag = response.mirrors.first().and_then(total_lag).filter(|lag| *lag > 0);
+    let lag = lag.map(|lag| format!("{} to copy; ", counted(lag, "record"))).unwrap_or_default();
+    let more = Some(response.blockers.len() - 1).filter(|more| *more > 0).map(|more| format!(" (and {more} more)"));
+    format!("{lag}{}{}", response.blockers[0], more.unwrap_or_default())
+}
+
+fn report_loss(mirror: &Mirror, report: &mut Report) {
+    let missing = mirror.topics.iter().fold(0, |sum: i64, it| sum.saturating_add(it.lag_records.max(0)));
+    let ages = || mirror.topics.iter().map(|it| it.lag_ms);
+    let period = match ages().max().filter(|_| ages().all(|ms| ms >= 0)) {
+        Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(1_000))),
+        None => "after the last fetch".to_owned(),
+    };
+    report.line(format!("may be lost: {} seen at the source, and whatever it accepted {period}", counted(missing, "record")));
+    let aborted = mirror.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.aborted_transactions > 0).count();
+    if aborted > 0 {
+        let partitions = counted(aborted, "partition");
+        report.line(format!("open transactions were aborted in {partitions}; they may be committed in other partitions"));
+    }
+    report.line("consumers may read again what they read after their offsets were last copied");
+}

@@ -1,0 +1,82 @@
+//! The mirrors, with the state and the lag of their topics. Their settings are not shown.
+
+use askama::Template;
+use serde::Serialize;
+
+use crate::findings::Findings;
+use crate::frame::{Context, Listing, Outcome, Route, fmt, url};
+use crate::survey::is_unsupported;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::get("/mirrors", list)]
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "mirrors.html")]
+struct Mirrors {
+    findings: Findings,
+    mirrors: Vec<Mirror>,
+    listing: Listing,
+    topics: Vec<Topic>,
+}
+
+#[derive(Serialize)]
+struct Mirror {
+    name: String,
+    state: String,
+    source_cluster_id: String,
+    topics: usize,
+    groups: i32,
+    sync_age_ms: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct Topic {
+    name: String,
+    mirror: String,
+    state: String,
+    error: String,
+    partitions: usize,
+    lag: Option<i64>,
+    lag_ms: Option<i64>,
+}
+
+fn tone(state: &str) -> &'static str {
+    match state {
+        "active" | "mirroring" => "ok",
+        "failed" => "bad",
+        "stalled" | "paused" => "warn",
+        _ => "info",
+    }
+}
+
+async fn list(context: Context) -> Outcome {
+    let all = match health::mirrors::describe(&context.admin()).await {
+        Err(error) if is_unsupported(&error) => Vec::new(),
+        described => described?,
+    };
+    let known = |number: i64| Some(number).filter(|it| *it >= 0);
+    let (mut listing, mut mirrors, mut topics) = (Listing::new(&context, "name"), Vec::new(), Vec::new());
+    for mirror in &all {
+        mirrors.push(Mirror {
+            name: mirror.name.to_string(),
+            state: mirror.state.to_string(),
+            source_cluster_id: mirror.source_cluster_id.to_string(),
+            topics: mirror.topics.len(),
+            groups: mirror.group_count,
+            sync_age_ms: known(mirror.sync_age_ms),
+        });
+        topics.extend(mirror.topics.iter().filter(|it| listing.matches(&it.name)).map(|it| Topic {
+            name: it.name.to_string(),
+            mirror: mirror.name.to_string(),
+            state: it.state.to_string(),
+            error: it.error.to_string(),
+            partitions: it.partitions.len(),
+            lag: known(it.lag_records),
+            lag_ms: known(it.lag_ms),
+        }));
+    }
+    topics.sort_by_key(|it| it.error.is_empty());
+    let (topics, findings) = (listing.page_of(topics), Findings::new(all.iter().flat_map(health::mirrors::findings).collect()));
+    context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics })
+}
