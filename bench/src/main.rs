@@ -23,6 +23,7 @@ mod leg;
 mod loads;
 mod machine;
 mod meter;
+mod mirror;
 mod network;
 mod pages;
 mod raw;
@@ -67,6 +68,8 @@ enum Verb {
     Instructions(instructions::Options),
     /// Measures tiered and diskless topics, and a restore.
     Store(store::Options),
+    /// Measures a mirror against Apache's MirrorMaker 2.
+    Mirror(mirror::Options),
     /// The `vltava-client` producer of the failover benchmarks.
     #[command(hide = true)]
     Producer(own_producer::Options),
@@ -99,6 +102,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Controller(options) => controller::run(&options),
         Verb::Instructions(options) => instructions::run(&options),
         Verb::Store(options) => store::run(&options),
+        Verb::Mirror(options) => mirror::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }

@@ -127,6 +127,15 @@ impl Server {
         Ok(server)
     }
 
+    /// The same with another cluster id than all other servers have.
+    pub fn start_in_other_cluster(program: &Program, place: Place, more: &str) -> Result<Server, Failure> {
+        let (properties, id) = (properties_of(&place), Uuid::from_bytes(*b"vltava-elsewhere"));
+        fs::write(&properties, settings(&place) + program.own_settings() + more).within(properties.display())?;
+        run_to_end(program.format_command(&place, &properties, &id.to_string())?, "formatting")?;
+        let mut server = Server::spawn(program, place)?;
+        server.await_first_answer(Instant::now()).map(|()| server)
+    }
+
     /// Ends it and starts it again on the same files; the moment of the start.
     pub fn restart(&mut self, ending: Ending) -> Result<Instant, Failure> {
         self.end(ending)?;

@@ -137,6 +137,25 @@ fn run_while(
     })
 }
 
+/// Produces records of 100 bytes on one connection, and reads them on another, which may lead to a copy of the topic.
+pub fn between(
+    producer: &mut Connection,
+    consumer: &mut Connection,
+    topic: &str,
+    records_per_second: u64,
+    total: u64,
+) -> Result<Latency, Failure> {
+    let mut frames = ProduceFrames::new(topic, 1, &batch(100, 0, now_ms())?, 1)?;
+    let first_offset = FetchFrame::new(topic, 0, 1)?.ask(consumer, 0)?.high_watermark as u64;
+    let period = Duration::from_nanos(1_000_000_000 / records_per_second);
+    let schedule = Schedule { begin: Instant::now() + HEAD_START, period, total, first_offset };
+    thread::scope(|scope| {
+        let reader = scope.spawn(|| receive(consumer, topic, &schedule, &|| true));
+        send(producer, &mut frames, &schedule).within("the producer")?;
+        Ok(quantiles(&reader.join().map_err(|_| Failure::new("the consumer panicked"))?.within("the consumer")?))
+    })
+}
+
 /// Sends some records one after the other, so that the topic's files are there before the schedule begins; how many.
 fn prime(connection: &mut Connection, frames: &mut ProduceFrames) -> Result<u64, Failure> {
     let mut answered = 0;

@@ -48,6 +48,11 @@ impl Vltava {
         version.map_or_else(|| "Vltava".to_owned(), |version| version.replacen("vltava", "Vltava", 1))
     }
 
+    /// The binary without arguments.
+    pub fn client_command(&self) -> Command {
+        Command::new(&self.binary)
+    }
+
     /// `vltava format`.
     pub fn format_command(&self, properties: &Path, cluster_id: &str) -> Command {
         let mut command = Command::new(&self.binary);

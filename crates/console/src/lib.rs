@@ -40,6 +40,7 @@ mod clients;
 mod connect;
 mod findings;
 mod groups;
+mod mirrors;
 mod operations;
 mod overview;
 mod records;

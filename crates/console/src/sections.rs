@@ -74,6 +74,13 @@ pub(crate) const SECTIONS: &[Section] = &[
     },
     Section {
         group: "Cluster",
+        name: "Mirrors",
+        link: "mirrors",
+        icon: "M12 3v18M8 7v10H3zM16 7v10h5z",
+        routes: crate::mirrors::routes,
+    },
+    Section {
+        group: "Cluster",
         name: "Operations",
         link: "operations",
         icon: "M4 7h9M19 7h1M4 17h1M11 17h9M16 4a3 3 0 100 6 3 3 0 000-6zM8 14a3 3 0 100 6 3 3 0 000-6z",

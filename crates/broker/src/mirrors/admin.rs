@@ -99,9 +99,9 @@ impl Mirrors {
             return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
         }
         let mut plan = topics::plan(&mut source, &view, &topics, false, self.now_ms()).await?;
-        let truncated = self.adopt(&mut source, &view, &mut plan, request.truncate).await?;
-        check_read_rights(&mut source, &topics, &mut plan).await;
         let ends = source.end_offsets(&topics).await;
+        let truncated = self.adopt(&mut source, &view, &mut plan, &ends, request.truncate).await?;
+        check_read_rights(&mut source, &topics, &mut plan).await;
         let groups = offsets::read(&mut source, &ends, false).await;
         response.notes.extend(groups.share_groups.iter().map(share_group_note));
         response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));

@@ -17,7 +17,7 @@ use super::local::STATUS;
 use super::source::Source;
 use super::topics::Plan;
 use super::view::{LocalTopic, View, entry, offset_entries};
-use super::{Mirrors, Result};
+use super::{Key, Mirrors, Result};
 
 impl Mirrors {
     /// The stopped topics that were mirrored from this cluster id.
@@ -29,7 +29,7 @@ impl Mirrors {
     }
 
     /// Turns the plan's conflicts into updates or problems. Returns the number of offsets to truncate, by topic.
-    pub(super) async fn adopt(&self, source: &mut Source, view: &View, plan: &mut Plan, truncates: bool) -> Result<BTreeMap<Str, i64>> {
+    pub(super) async fn adopt(&self, source: &mut Source, view: &View, plan: &mut Plan, source_ends: &BTreeMap<Key, Offset>, truncates: bool) -> Result<BTreeMap<Str, i64>> {
         let names = plan.conflicts.iter().map(|it| it.name.clone()).collect();
         // This also shows that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
@@ -37,6 +37,11 @@ impl Mirrors {
         let mut truncated = BTreeMap::new();
         for mut update in std::mem::take(&mut plan.conflicts) {
             let origin = origins.iter().find(|it| it.name == update.name && it.source_topic_id == update.topic_id);
+            let mut copied = origin.iter().flat_map(|it| &it.partitions);
+            if copied.any(|it| source_ends.get(&(update.name.clone(), it.partition_index)) < Some(&it.end_offset)) {
+                plan.add_problem(&update.name, "the source does not serve all that it had copied: run `vltava cluster health` there");
+                continue;
+            }
             match self.rewind(view, &mut update, origin, &status, truncates) {
                 Ok(count) => {
                     truncated.insert(update.name.clone(), count);

@@ -2,6 +2,7 @@
 
 mod failures;
 mod lookups;
+mod markers;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};

@@ -1,0 +1,101 @@
+"""Runs the commands of docs/disaster-recovery.md on two Vltava clusters, and mirrors schemas and a tiered topic."""
+
+import re
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+from brokers import Broker, cluster
+from servers import VLTAVA, wait_for
+
+from support import await_end, batches, client_file, describe, expect, expect_in, run, vltava
+
+PAGE = Path(__file__).resolve().parents[2] / "docs/disaster-recovery.md"
+
+
+def page(address: str) -> str:
+    with urllib.request.urlopen(f"http://{address}", timeout=30) as response:
+        return str(response.read().decode())
+
+
+def check_runbook(folder: Path) -> Iterator[str]:
+    prepare, fail_over, go_back, promote, recover, protect = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.S)
+
+    def shell(block: str) -> str:
+        return run(folder, "sh", "-ec", f'vltava() {{ "{VLTAVA}" "$@"; }}\n{block}')
+
+    with (cluster("primary", folder, {"log.dirs": folder / "data"}) as primary,
+          cluster("standby", folder, {}) as standby):
+        client_file(primary, "primary")
+        client_file(standby, "standby")
+        vltava(primary, "topics create orders")
+        vltava(primary, "produce orders", lines="a\nb\nc\n")
+        expect("the first record", vltava(primary, "consume orders --group billing --count 1"), "a\n")
+        expect_in("1 group with offsets", shell(prepare))
+        await_end(standby, "primary", "orders", 3)
+        wait_for("the group", lambda: re.search(r"orders +0 +1 ", vltava(standby, "groups describe")))
+        expect_in("mirror 'primary'", vltava(standby, "produce orders", code=1, lines="early\n"))
+        yield "the standby has the records and the group, and names the mirror to a producer"
+
+        vltava(standby, "mirrors pause primary")
+        vltava(primary, "produce orders", lines="unmirrored\n")
+        wait_for("the lag", lambda: describe(standby, "primary")["orders"]["lag"] == 1)
+        primary.brokers[0].kill()
+        output = shell(fail_over)
+        expect_in("may be lost: 1 record seen", output)
+        expect_in("has records of orders that are not here", output)
+        vltava(standby, "produce orders", lines="d\n")
+        expect("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
+        yield "a failover reports the loss, and the group continues"
+
+        primary.brokers[0].start()
+        expect_in("save and truncate 1 record", shell(go_back))
+        shell(promote)
+        vltava(primary, "produce orders", lines="e\n")
+        expect("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")
+        expect_in("unmirrored", shell(recover))
+        expect_in("continue the existing topic", shell(protect))
+        await_end(standby, "primary", "orders", 7)
+        for nodes in (primary, standby):
+            expect(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\n")
+        yield "the way back saves the truncated record, and the standby follows again"
+
+
+def check_services(folder: Path) -> Iterator[str]:
+    ports = Broker("ports", folder)
+    old, new, console, metrics = (f"127.0.0.1:{ports.reserve_port()}" for _ in range(4))
+    services = {"vltava.registry.listener": new, "vltava.console.listener": console,
+                "vltava.metrics.listener": metrics, "vltava.store.url": f"file://{folder}/store",
+                "log.retention.check.interval.ms": 200, "remote.log.manager.task.interval.ms": 200}
+
+    def register(address: str, kind: str, code: int = 0) -> str:
+        (folder / "schema.avsc").write_text(f'"{kind}"')
+        return run(folder, VLTAVA, "schemas", "register", kind, "schema.avsc", "--registry", f"http://{address}",
+                   code=code)
+
+    with (cluster("old", folder, {"vltava.registry.listener": old}) as source,
+          cluster("new", folder, services) as target):
+        client_file(source, "old")
+        wait_for("the registry", lambda: page(f"{old}/subjects"))
+        register(old, "string")
+        vltava(source, "topics create events --config segment.bytes=1048576")
+        vltava(target, "mirrors create old --source old.properties --topics events")
+        wait_for("the schema", lambda: "string" in page(f"{new}/schemas/ids/1"))
+        expect_in("mirror 'old'", register(new, "int", code=1))
+        expect_in('vltava_mirror_lag_records{mirror="old",topic="_schemas"} 0', page(f"{metrics}/metrics"))
+        expect_in('href="topics/events"', page(f"{console}/mirrors"))
+        yield "the registry serves mirrored schemas, and the metrics and the console show the mirror"
+
+        expect_in("mirror 'old'", vltava(target, "configs alter --topic events --set diskless.enable=true", code=1))
+        vltava(target, "configs alter --topic events --set remote.storage.enable=true --set local.retention.bytes=1")
+        lines = "".join(f"{number:09999}\n" for number in range(400))
+        vltava(source, "produce events", lines=lines)
+        await_end(target, "old", "events", 400)
+        wait_for("the move to the store", lambda: 0 not in batches(target.brokers[0], "events-0"))
+        vltava(target, "mirrors promote old --idle 0")
+        vltava(target, "produce events", lines="last\n")
+        expect("the tiered topic", vltava(target, "consume events"), lines + "last\n")
+        register(new, "long")
+        expect_in("long", page(f"{new}/schemas/ids/2"))
+        yield "a mirrored topic can be tiered, and the registry continues after the switch"
+    ports.close()
