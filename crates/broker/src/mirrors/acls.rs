@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::image::mirror::acls_resource;
-use security::{PatternType, ResourceType};
+use metadata::image::mirror::{TopicState, acls_resource};
+use security::{PatternType, Permission, ResourceType};
 use types::{Str, Uuid};
 use wire::describe_acls_response::Resource;
 use wire::mirror_update::Acl;
@@ -39,12 +39,15 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     let response = source.ask(&source.any.clone(), &request).await?;
     source::check(response.error_code, "Describe on the cluster")
         .map_err(|error| super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message)))?;
-    let mut wanted = BTreeSet::<Fields>::new();
-    for resource in response.resources.iter().filter(|it| is_selected(it, &source.settings, view)) {
-        wanted.extend(resource.acls.iter().map(|it| {
-            let codes = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
-            (codes, [&resource.resource_name, &it.principal, &it.host].map(Str::clone))
-        }));
+    let (mut wanted, topics) = (BTreeSet::<Fields>::new(), Topics::of(view));
+    for resource in &response.resources {
+        for it in &resource.acls {
+            let is_denial = it.permission_type == Permission::Deny.code();
+            for (pattern_type, name) in patterns(resource, is_denial, &source.settings, &topics) {
+                let codes = [resource.resource_type, pattern_type, it.operation, it.permission_type];
+                wanted.insert((codes, [name, it.principal.clone(), it.host.clone()]));
+            }
+        }
     }
     let present = view.image.acls().iter().map(|(id, it)| {
         let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
@@ -52,7 +55,9 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     });
     let present: BTreeMap<Uuid, Fields> = present.collect();
     let own = view.image.configs_of(&acls_resource(&view.name)).cloned().unwrap_or_default();
-    let is_gone = |id: &Uuid| present.get(id).is_none_or(|fields| !wanted.contains(fields));
+    // Applications already depend on the ACLs of a switched topic, whatever happens at the source.
+    let is_frozen = |(codes, names): &Fields| codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty();
+    let is_gone = |id: &Uuid| present.get(id).is_none_or(|fields| !wanted.contains(fields) && !is_frozen(fields));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
     for fields in present.values() {
         wanted.remove(fields);
@@ -64,13 +69,52 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty()))
 }
 
-fn is_selected(resource: &Resource, settings: &MirrorSettings, view: &View) -> bool {
-    let (name, is_prefix) = (resource.resource_name.as_str(), resource.pattern_type == PatternType::Prefixed.code());
-    match ResourceType::from_code(resource.resource_type) {
-        Some(ResourceType::Topic) if is_prefix => view.topics.keys().any(|topic| topic.starts_with(name)),
-        Some(ResourceType::Topic) => name == "*" || view.topics.contains_key(name),
-        Some(ResourceType::Group) => is_prefix || name == "*" || settings.selects_group(name),
+/// The names of this cluster's topics, in order.
+#[derive(Default)]
+struct Topics {
+    mirrored: Vec<Str>,
+    /// All others, except the internal ones.
+    own: Vec<Str>,
+    /// Those of them that this mirror has switched.
+    switched: Vec<Str>,
+}
+
+impl Topics {
+    fn of(view: &View) -> Topics {
+        let mut topics = Topics::default();
+        for name in view.image.topic_names().filter(|name| !name.starts_with("__")) {
+            let state = view.topics.get(name).map(|it| it.stored.state());
+            let is_switched = matches!(state, Some(TopicState::Stopping | TopicState::Stopped));
+            topics.switched.extend(is_switched.then(|| name.clone()));
+            let list = if state.is_none() || is_switched { &mut topics.own } else { &mut topics.mirrored };
+            list.push(name.clone());
+        }
+        topics
+    }
+}
+
+/// The names to which a pattern applies.
+fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
+    let (is_prefix, rest) = (pattern_type == PatternType::Prefixed.code(), &names[names.partition_point(|it| it.as_str() < pattern)..]);
+    if pattern == "*" && !is_prefix {
+        return names;
+    }
+    &rest[..rest.partition_point(|it| *it == pattern || (is_prefix && it.starts_with(pattern)))]
+}
+
+/// The patterns under which an ACL is copied. One that would apply to this cluster's own topics is narrowed to the
+/// mirrored names. Denials of other names are copied too, because they limit the copied wildcards.
+fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, topics: &Topics) -> Vec<(i8, Str)> {
+    let (name, pattern_type) = (&resource.resource_name, resource.pattern_type);
+    let (mirrored, literal) = (covered(&topics.mirrored, pattern_type, name), PatternType::Literal.code());
+    let is_copied = match ResourceType::from_code(resource.resource_type) {
+        Some(ResourceType::Topic) if !covered(&topics.own, pattern_type, name).is_empty() => {
+            return mirrored.iter().map(|name| (literal, name.clone())).collect();
+        }
+        Some(ResourceType::Topic) => is_denial || !mirrored.is_empty(),
+        Some(ResourceType::Group) => is_denial || pattern_type != literal || *name == "*" || settings.selects_group(name),
         Some(ResourceType::TransactionalId) => true,
         _ => false,
-    }
+    };
+    Vec::from_iter(is_copied.then(|| (pattern_type, name.clone())))
 }

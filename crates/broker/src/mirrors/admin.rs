@@ -12,12 +12,11 @@ use wire::mirror_response::{Mirror, Partition, Topic};
 use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
 
 use super::describe::describe;
-use super::promote::share_group_note;
 use super::settings::{is_client_key, is_state_key};
 use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
 use super::view::{ACTIVE, PAUSED, STOPPED, View, of_topics, removal, setting};
-use super::{Mirrors, Result, acls, invalid, offsets, topics};
+use super::{Mirrors, Result, acls, invalid, source_groups, topics};
 use crate::tasks;
 
 const MAX_MIRRORS: usize = 100;
@@ -102,8 +101,8 @@ impl Mirrors {
         let ends = source.end_offsets(&topics).await;
         let truncated = self.adopt(&mut source, &view, &mut plan, &ends, request.truncate).await?;
         check_read_rights(&mut source, &topics, &mut plan).await;
-        let groups = offsets::read(&mut source, &ends, false).await;
-        response.notes.extend(groups.share_groups.iter().map(share_group_note));
+        let groups = source_groups::read(&mut source, &ends, false).await;
+        response.notes.extend(groups.notes);
         response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
         let acl_error = acls::plan(&mut source, &view).await.err().map(|it| it.message);
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };

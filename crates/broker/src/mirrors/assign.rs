@@ -85,7 +85,8 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
         for (number, registration) in topic.image.partitions.iter().filter(|(_, it)| it.leader == logs.node) {
             let Some(partition) = local.partition(*number) else { continue };
             let (key, epoch) = ((topic.image.name.clone(), *number), registration.leader_epoch);
-            let new = || Arc::new(Mutex::new(Progress::new(topic.stored.number(key::COMPLETE_MS))));
+            let has_started = i64::from(*number) < topic.stored.number(key::STARTED);
+            let new = || Arc::new(Mutex::new(Progress::new(topic.stored.number(key::COMPLETE_MS), has_started)));
             let progress = before.remove(&key).filter(|it| it.0 == local.id()).map_or_else(new, |it| it.1);
             all.insert(key.clone(), (local.id(), progress.clone()));
             if view.state() == ACTIVE && epoch >= topic.stored.first_local_epoch() && !progress.lock().has_failed {

@@ -69,12 +69,14 @@ pub(super) struct Progress {
     newest_ms: TimestampMs,
     /// A high watermark that the copy has not reached yet, with its time.
     pending: Option<(Offset, TimestampMs)>,
+    /// See [`key::STARTED`].
+    has_started: bool,
     pub(super) error: Str,
     pub(super) has_failed: bool,
 }
 
 impl Progress {
-    pub(super) fn new(complete_ms: TimestampMs) -> Progress {
+    pub(super) fn new(complete_ms: TimestampMs, has_started: bool) -> Progress {
         Progress {
             source_end: NO_OFFSET,
             moved_at: tasks::now(),
@@ -82,6 +84,7 @@ impl Progress {
             caught_up_ms: None,
             newest_ms: -1,
             pending: None,
+            has_started,
             error: Str::EMPTY,
             has_failed: false,
         }
@@ -93,7 +96,7 @@ impl Progress {
         }
         let reached = self.pending.take_if(|(end, _)| *end <= log_end).map(|(_, at_ms)| at_ms);
         if let Some(at_ms) = (log_end >= source_end).then_some(at_ms).or(reached) {
-            (self.caught_up_ms, self.complete_ms) = (Some(at_ms), at_ms);
+            (self.caught_up_ms, self.complete_ms, self.has_started) = (Some(at_ms), at_ms, true);
         }
         self.pending.get_or_insert((source_end, at_ms));
         if !self.has_failed {
@@ -219,7 +222,7 @@ impl Cursor {
         self.confirmed = None;
         if self.end > end {
             Err(self.diverged(format!("the source ends at {end}")))
-        } else if self.end < start && !self.is_new() {
+        } else if self.end < start && (!self.is_new() || self.assigned.progress.lock().has_started) {
             Err(fail(format!("the source deleted offsets {} to {} before they were copied", self.end, start - 1)))
         } else if self.end <= start && self.starts_at != Some(start) {
             (self.starts_at, self.unverified) = (Some(start), None);

@@ -27,6 +27,8 @@ pub(super) struct Gathered {
     /// The highest end offsets that any broker has seen at the source.
     pub(super) source_ends: BTreeMap<Key, Offset>,
     pub(super) problems: Vec<Str>,
+    pub(super) notes: Vec<Str>,
+    pub(super) group_ids: Vec<Str>,
     /// The time since the group offsets were copied, and the number of groups.
     pub(super) synced: Option<(i64, i32)>,
     pub(super) errors: Vec<Refusal>,
@@ -38,7 +40,7 @@ impl Gathered {
         self.errors.pop().map_or(Ok(self), Err)
     }
 
-    fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
+    pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
         let polled = report.source_ends.iter().map(|it| (&it.topic, it.partition, it.offset));
         let fetched = report.replicas.iter().map(|it| (&it.topic, it.partition, it.source_end_offset));
         for (topic, number, offset) in polled.chain(fetched).filter(|it| it.2 >= 0) {
@@ -53,6 +55,8 @@ impl Gathered {
             }
         }
         self.problems.extend(report.problems);
+        self.notes.extend(report.notes);
+        self.group_ids.extend(report.group_ids);
         self.synced = self.synced.or((report.sync_age_ms >= 0).then_some((report.sync_age_ms, report.group_count)));
     }
 }

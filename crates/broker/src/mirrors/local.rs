@@ -24,6 +24,10 @@ pub(super) const FLUSH: &str = "flush";
 pub(super) const SEAL: &str = "seal";
 /// Commit the source's group offsets.
 pub(super) const COMMIT: &str = "commit";
+/// The same for a promotion, and report the offsets that are not taken.
+pub(super) const COMMIT_FINAL: &str = "commit-final";
+/// List the groups that have offsets in the topics.
+pub(super) const GROUPS: &str = "groups";
 /// Move the offsets of the groups without members into the ranges.
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group with members is beyond them.
@@ -50,7 +54,8 @@ impl Mirrors {
                 running.sync.lock().add_to(&mut report);
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
-            COMMIT => report.problems = self.commit_copied(task).await?,
+            COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
+            GROUPS => report.group_ids = self.groups_with_offsets(&task.topics),
             CLAMP | REWIND => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
         }

@@ -24,6 +24,7 @@ mod offsets;
 mod promote;
 mod settings;
 mod source;
+mod source_groups;
 mod switch;
 mod sync;
 mod topics;
@@ -58,6 +59,7 @@ use view::View;
 const MAX_IN_FLIGHT: usize = 8;
 /// How long a broker waits until its metadata has a committed change.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTINGS_BACKOFF: Duration = Duration::from_secs(5);
 
 type Result<T> = std::result::Result<T, Refusal>;
 /// A partition by topic name and number.
@@ -143,17 +145,21 @@ impl Mirrors {
         let stop = CancellationToken::new();
         // A failover needs neither the source nor valid settings.
         self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));
-        match self.source(name, stored) {
-            Ok(source) => {
-                self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
-                self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
-            }
-            Err(error) => {
-                let problem = format!("broker {}: {}", self.parts.logs.node, error.message);
-                running.set_problems(vec![problem.into()]);
-            }
-        }
+        self.spawn(&stop, Box::pin(self.clone().start_copying(running, stored.clone(), stop.clone())));
         stop.drop_guard()
+    }
+
+    /// The settings can name files that are not there yet.
+    async fn start_copying(self: Arc<Self>, running: Arc<Running>, stored: Configs, stop: CancellationToken) {
+        let source = loop {
+            match self.source(&running.name, &stored) {
+                Ok(source) => break source,
+                Err(error) => running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()]),
+            }
+            tasks::sleep(SETTINGS_BACKOFF).await;
+        };
+        self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
     }
 
     fn spawn(&self, stop: &CancellationToken, task: BoxFuture<'static, ()>) {

@@ -4,109 +4,23 @@
 use std::collections::BTreeMap;
 
 use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, GroupCoordinator, OffsetAndMetadata};
-use types::{CONSUMER_OFFSETS, ErrorCode, NO_EPOCH, NodeId, Offset, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, NO_EPOCH, NodeId, Str};
 use wire::mirror_task::{Commit, Group, Range};
-use wire::{ApiKey, ListGroupsRequest, MirrorTask, OffsetFetchRequest, OffsetFetchResponse, mirror_update};
+use wire::{MirrorReport, MirrorTask, mirror_update};
 
-use super::gather::task;
-use super::local::{COMMIT, REWIND};
-use super::source::{self, REQUEST_TIMEOUT, Source};
+use super::gather::{Gathered, task};
+use super::local::{COMMIT_FINAL, REWIND};
+use super::source_groups::commit;
 use super::view::{View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
 use crate::coordinator::{Asked, partition_of};
-use crate::peers::{Address, Connection, PeerError};
-use crate::tasks;
 
-/// OffsetFetch requests in flight, and groups in one task.
+/// The groups in one task.
 const GROUPS_AT_ONCE: usize = 50;
 /// The offsets in one commit, which must fit into one batch.
 const OFFSETS_AT_ONCE: usize = 200;
-/// The last version for one group. It is the first that can wait for transactions.
-const OFFSET_FETCH_VERSION: i16 = 7;
 /// Unchanged offsets are committed again after at most this time, so that they do not expire.
 const MAX_REFRESH_MS: i64 = 3_600_000;
-
-/// The groups of the source.
-#[derive(Default)]
-pub(super) struct SourceGroups {
-    pub(super) groups: Vec<Group>,
-    pub(super) share_groups: Vec<Str>,
-    /// Why offsets may be missing.
-    pub(super) problems: Vec<Str>,
-}
-
-/// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an offset
-/// that an open transaction may still change is a problem.
-pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {
-    let mut found = SourceGroups::default();
-    for address in source.brokers.clone().into_values() {
-        if let Err(error) = read_broker(source, &address, ends, is_final, &mut found).await {
-            found.problems.push(format!("cannot read the group offsets: {}", error.message).into());
-        }
-    }
-    found
-}
-
-async fn read_broker(
-    source: &mut Source,
-    address: &Address,
-    ends: &BTreeMap<Key, Offset>,
-    is_final: bool,
-    found: &mut SourceGroups,
-) -> Result<()> {
-    let mut listed = source.ask(address, &ListGroupsRequest::default()).await?;
-    source::check(listed.error_code, "Describe on the groups")?;
-    listed.groups.retain(|it| source.settings.selects_group(&it.group_id));
-    found.share_groups.extend(listed.groups.extract_if(.., |it| it.protocol_type == "share").map(|it| it.group_id));
-    let mut connection = source.connect(address).await?;
-    for groups in listed.groups.chunks(GROUPS_AT_ONCE) {
-        let ids: Vec<Str> = groups.iter().map(|it| it.group_id.clone()).collect();
-        let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, &ids, is_final)).await;
-        let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
-        for (group, response) in groups.iter().zip(responses) {
-            let is_active = !["Empty", "Dead", ""].contains(&group.group_state.as_str());
-            match commits_of(response, ends) {
-                Ok(commits) if commits.is_empty() => {}
-                Ok(commits) => found.groups.push(Group { group_id: group.group_id.clone(), is_active, commits, ..Group::default() }),
-                Err(error) => found.problems.push(format!("group {}: {}", group.group_id, error.message).into()),
-            }
-        }
-    }
-    source.release(address, connection);
-    Ok(())
-}
-
-async fn fetch(connection: &mut Connection, ids: &[Str], is_final: bool) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
-    let (version, mut responses) = (connection.version(ApiKey::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
-    let require_stable = is_final && version == OFFSET_FETCH_VERSION;
-    for id in ids {
-        let request = OffsetFetchRequest { group_id: id.clone(), topics: None, require_stable, ..Default::default() };
-        connection.send(version, &request).await?;
-    }
-    for _ in ids {
-        responses.push(connection.receive::<OffsetFetchRequest>(version).await?);
-    }
-    Ok(responses)
-}
-
-fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
-    source::check(response.error_code, "Describe on the group, or add the group to groups.exclude")?;
-    let mut commits = Vec::new();
-    for topic in response.topics {
-        for it in topic.partitions {
-            let Some((key, end)) = ends.get_key_value(&(topic.name.clone(), it.partition_index)) else { continue };
-            source::check(it.error_code, "Describe on the topic")?;
-            if it.committed_offset >= 0 {
-                commits.push(commit(key, it.committed_offset.min(*end), &it.metadata.unwrap_or_default()));
-            }
-        }
-    }
-    Ok(commits)
-}
-
-fn commit(key: &Key, offset: Offset, metadata: &Str) -> Commit {
-    Commit { topic: key.0.clone(), partition: key.1, offset, metadata: metadata.detached(), ..Commit::default() }
-}
 
 /// A group at its coordinator in this cluster.
 struct LocalGroup {
@@ -129,25 +43,25 @@ type Pending = Vec<(Str, std::result::Result<Asked<GroupCoordinator>, ErrorCode>
 
 impl Mirrors {
     /// Sends the offsets to the groups' coordinators. Returns the problems of single groups.
-    pub(super) async fn copy_offsets(&self, view: &mut View, groups: Vec<Group>) -> Result<Vec<Str>> {
+    pub(super) async fn copy_offsets(&self, view: &mut View, kind: &'static str, groups: Vec<Group>) -> Result<Gathered> {
         if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
             self.update(view, of_topics(vec![self.offsets_topic()])).await?;
         }
         let count = view.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
-        let (mut by_coordinator, mut problems) = (BTreeMap::<NodeId, Vec<Group>>::new(), Vec::new());
+        let (mut by_coordinator, mut reports) = (BTreeMap::<NodeId, Vec<Group>>::new(), Gathered::default());
         for group in groups {
             match view.image.leader_of(CONSUMER_OFFSETS, partition_of(&group.group_id, count)) {
                 Some(node) => by_coordinator.entry(node).or_default().push(group),
-                None => problems.push(format!("group {} has no coordinator: run `vltava cluster health`", group.group_id).into()),
+                None => reports.problems.push(format!("group {} has no coordinator: run `vltava cluster health`", group.group_id).into()),
             }
         }
         for (node, groups) in by_coordinator {
             for groups in groups.chunks(GROUPS_AT_ONCE) {
-                let task = MirrorTask { groups: groups.to_vec(), ..task(view, COMMIT, Vec::new()) };
-                problems.extend(self.send(node, &task).await?.problems);
+                let task = MirrorTask { groups: groups.to_vec(), ..task(view, kind, Vec::new()) };
+                reports.add(view, node, self.send(node, &task).await?);
             }
         }
-        Ok(problems)
+        Ok(reports)
     }
 
     fn offsets_topic(&self) -> mirror_update::Topic {
@@ -188,21 +102,45 @@ impl Mirrors {
         })
     }
 
-    pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<Vec<Str>> {
-        self.check_current(task)?;
+    fn group_ids(&self) -> Vec<Str> {
+        let mut ids = Vec::new();
+        self.parts.groups.for_each_group_id(&mut |id| ids.push(id.clone()));
+        ids.sort();
+        ids
+    }
+
+    /// `topics` are in order.
+    pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Vec<Str> {
+        let has_any = |group: LocalGroup| group.offsets.keys().any(|key| topics.binary_search(&key.0).is_ok());
+        self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect()
+    }
+
+    fn refresh_before_ms(&self) -> i64 {
         let retention_ms = i64::from(self.parts.logs.settings.get_int("offsets.retention.minutes")) * 60_000;
-        let (refresh_before_ms, mut pending) = (self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4), Pending::new());
-        for group in &task.groups {
-            match self.local_group(&group.group_id) {
-                Some(local) if local.has_members => {}
-                Some(local) => {
-                    let taken = group.commits.iter().filter(|it| local.takes(it, group.is_active, refresh_before_ms));
-                    self.begin_commit(&group.group_id, &taken.cloned().collect::<Vec<_>>(), &mut pending);
-                }
-                None => pending.push((group.group_id.clone(), Err(ErrorCode::CoordinatorLoadInProgress))),
+        self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4)
+    }
+
+    pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let (refresh_before_ms, mut pending, mut report) = (self.refresh_before_ms(), Pending::new(), MirrorReport::default());
+        for Group { group_id: id, is_active, commits, .. } in &task.groups {
+            let Some(local) = self.local_group(id) else {
+                pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
+                continue;
+            };
+            let (taken, left): (Vec<_>, Vec<_>) =
+                commits.iter().cloned().partition(|it| !local.has_members && local.takes(it, *is_active, refresh_before_ms));
+            self.begin_commit(id, &taken, &mut pending);
+            let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
+            let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
+            if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) < Some(it.offset)) {
+                report.problems.push(format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them").into());
+            } else if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) > Some(it.offset)) {
+                report.notes.push(format!("group {id} has read {topic} further here than at the source, and keeps its offsets").into());
             }
         }
-        Ok(finish_commits(pending).await)
+        report.problems.extend(finish_commits(pending).await);
+        Ok(report)
     }
 
     pub(super) async fn clamp_local(&self, task: &MirrorTask) -> Result<()> {
@@ -211,14 +149,13 @@ impl Mirrors {
             return Err(unavailable("waiting for the group coordinators"));
         }
         let ranges: BTreeMap<Key, &Range> = task.ranges.iter().map(|it| ((it.topic.clone(), it.partition), it)).collect();
-        let (mut ids, mut pending) = (Vec::new(), Pending::new());
-        self.parts.groups.for_each_group_id(&mut |id| ids.push(id.clone()));
-        ids.sort();
-        for id in ids {
+        let (refresh_before_ms, mut pending) = (self.refresh_before_ms(), Pending::new());
+        for id in self.group_ids() {
             let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
             let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
                 let offset = ranges.get(key).map(|range| own.offset.max(range.start_offset).min(range.end_offset))?;
-                (offset != own.offset).then(|| commit(key, offset, &own.metadata))
+                let is_old = !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
+                (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))
             });
             let commits: Vec<_> = outside.collect();
             if !local.has_members {

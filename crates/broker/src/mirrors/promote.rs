@@ -11,12 +11,12 @@ use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
 
 use super::describe::{describe, describe_topic};
 use super::gather::{Gathered, task};
-use super::local::FLUSH;
+use super::local::{COMMIT_FINAL, FLUSH, GROUPS};
 use super::settings::Patterns;
-use super::source::Source;
+use super::source::{EARLIEST, Source};
 use super::sync::same_topics;
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, invalid, offsets, topics};
+use super::{Key, Mirrors, Result, invalid, source_groups, topics};
 use crate::tasks;
 
 /// How long one request waits for the topics to become writable.
@@ -69,10 +69,13 @@ impl Mirrors {
             response.blockers.push(status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()));
         } else if let Some(source) = &mut source {
             // Nothing fences the source, so a producer may have written after the last check.
-            match source.metadata(Some(&names)).await {
-                Ok(topics) => status.source_ends.extend(source.end_offsets(&same_topics(&view, &topics)).await),
-                Err(error) => response.notes.push(format!("cannot check for late writes: {}", error.message).into()),
+            let topics = source.metadata(Some(&names)).await.unwrap_or_default();
+            let ends = source.end_offsets(&same_topics(&view, &topics)).await;
+            let mut keys = names.iter().filter_map(|name| view.topics.get(name)).flat_map(LocalTopic::keys);
+            if let Some((topic, number)) = keys.find(|key| !ends.contains_key(key)) {
+                response.notes.push(format!("cannot check {topic}-{number} for late writes at the source: run `vltava cluster health` later").into());
             }
+            status.source_ends.extend(ends);
         }
         Ok(respond(response, &view, &status, &selection))
     }
@@ -122,20 +125,50 @@ impl Mirrors {
             // From the next version on, no older copy of the offsets can overwrite the final one.
             self.update(view, MirrorUpdate::default()).await?;
         }
-        let found = offsets::read(source, &ends, true).await;
-        blockers.extend(found.problems);
-        blockers.extend(found.groups.iter().filter(|it| it.is_active).map(|it| {
-            Str::from(format!("group {} has members at the source: stop them, or add it to groups.exclude", it.group_id))
-        }));
-        response.notes.extend(found.share_groups.iter().map(share_group_note));
-        if blockers.is_empty() && !request.dry_run {
-            blockers.extend(self.copy_offsets(view, found.groups).await?);
-            blockers.extend(self.flush(view, &pending, &ends).await);
-            if source.end_offsets(&topics).await != ends {
-                blockers.push("the source still receives records: stop its producers".into());
+        let groups = self.check_groups(source, view, &pending, &ends, response).await?;
+        let starts = source.offsets_at(&topics, EARLIEST).await;
+        for topic in &pending {
+            let deleted = |key: &Key| Some((status.leaders.get(key)?.log_start_offset - starts.get(key)?).max(0));
+            if let count @ 1.. = topic.keys().iter().filter_map(deleted).sum::<i64>() {
+                let name = &topic.image.name;
+                response.notes.push(format!("retention has deleted {count} old records of {name} here that the source still has").into());
+            }
+        }
+        if response.blockers.is_empty() && !request.dry_run {
+            let copied = self.copy_offsets(view, COMMIT_FINAL, groups.clone()).await?;
+            response.notes.extend(copied.notes);
+            response.blockers.extend(copied.problems);
+            response.blockers.extend(self.flush(view, &pending, &ends).await);
+            // A consumer that assigns its own partitions is no member of its group.
+            if source_groups::read(source, &ends, true).await.groups != groups || source.end_offsets(&topics).await != ends {
+                response.blockers.push("the source still receives records or offsets: stop its producers and consumers".into());
             }
         }
         Ok(status)
+    }
+
+    /// Returns the source's group offsets, and adds the reasons why they may be incomplete or still change.
+    async fn check_groups(
+        &self,
+        source: &mut Source,
+        view: &View,
+        topics: &[LocalTopic],
+        ends: &BTreeMap<Key, Offset>,
+        response: &mut MirrorResponse,
+    ) -> Result<Vec<wire::mirror_task::Group>> {
+        let found = source_groups::read(source, ends, true).await;
+        response.notes.extend(found.notes);
+        response.blockers.extend(found.problems);
+        for id in found.groups.iter().filter(|it| it.is_active).map(|it| &it.group_id) {
+            response.blockers.push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
+        }
+        for id in self.gather(view, &task(view, GROUPS, names_of(topics))).await.complete()?.group_ids {
+            if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
+                let error = source_groups::check_unlisted(source, &id).await.err();
+                response.blockers.extend(error.map(|it| Str::from(format!("group {id}: {}", it.message))));
+            }
+        }
+        Ok(found.groups)
     }
 
     /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
@@ -145,10 +178,6 @@ impl Mirrors {
         let reason = flushed.leaders.get(key).map_or("no leader has responded", |it| it.error.as_str());
         Some(format!("{}-{} is not durable here yet: {reason}", key.0, key.1).into())
     }
-}
-
-pub(super) fn share_group_note(id: &Str) -> Str {
-    format!("the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`").into()
 }
 
 fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, quiet_ms: i64) -> Option<String> {

@@ -146,6 +146,10 @@ impl Source {
 
     /// The high watermarks of these topics. Partitions without an available leader are left out.
     pub(super) async fn end_offsets(&mut self, topics: &SourceTopics) -> BTreeMap<Key, Offset> {
+        self.offsets_at(topics, LATEST).await
+    }
+
+    pub(super) async fn offsets_at(&mut self, topics: &SourceTopics, timestamp: i64) -> BTreeMap<Key, Offset> {
         let mut by_leader: BTreeMap<Address, Vec<(Key, LeaderEpoch)>> = BTreeMap::new();
         for (name, topic) in topics {
             for partition in &topic.partitions {
@@ -157,7 +161,7 @@ impl Source {
         }
         let mut ends = BTreeMap::new();
         for (leader, partitions) in by_leader {
-            ends.extend(self.list_offsets(&leader, &partitions, LATEST).await.unwrap_or_default());
+            ends.extend(self.list_offsets(&leader, &partitions, timestamp).await.unwrap_or_default());
         }
         ends
     }

@@ -71,7 +71,7 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     Ok(waiting)
 }
 
-fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
+pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
     Range { topic, partition, start_offset, end_offset, ..Range::default() }
 }
 

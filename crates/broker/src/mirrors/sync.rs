@@ -14,9 +14,10 @@ use wire::mirror_update::Topic as TopicUpdate;
 
 use super::copy::{check_identity, tombstone_ms};
 use super::gather::Gathered;
+use super::local::{CLAMP, COMMIT};
 use super::source::{Source, SourceTopics};
 use super::view::{ACTIVE, LocalTopic, View, entry, of_topics};
-use super::{Key, Mirrors, Result, Running, acls, offsets, topics};
+use super::{Key, Mirrors, Result, Running, acls, source_groups, topics};
 use crate::tasks;
 
 /// Configs and ACLs are compared in one of this many rounds.
@@ -76,7 +77,24 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             Err(_) if mirrors.view(&running.name).state() != ACTIVE => running.set_problems(Vec::new()),
             Err(error) => running.set_problems(vec![error.message]),
         }
+        if number.is_multiple_of(ROUNDS_PER_FULL) {
+            keep_offsets(&mirrors, &running).await;
+        }
         tasks::sleep(source.settings.sync_interval).await;
+    }
+}
+
+/// Copied offsets must not expire while they cannot be copied again. A clamp commits the old ones once more.
+async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
+    let view = mirrors.view(&running.name);
+    let mut topics = view.topics_in(TopicState::Failed);
+    if view.state() != ACTIVE || !running.sync.lock().problems.is_empty() {
+        topics.extend(view.topics_in(TopicState::Mirroring));
+    }
+    let ranges: Vec<_> = topics.iter().flat_map(LocalTopic::keys).map(|key| super::switch::range(key, 0, Offset::MAX)).collect();
+    if !ranges.is_empty() {
+        // A later round tries again.
+        let _ = mirrors.clamp(&view, CLAMP, ranges).await;
     }
 }
 
@@ -102,9 +120,9 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
     let copied: BTreeMap<Key, Offset> =
         status.leaders.iter().filter(|it| is_copied(it.0)).map(|(key, it)| (key.clone(), it.high_watermark)).collect();
     let mut problems: Vec<Str> = mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
-    let mut found = offsets::read(source, &copied, false).await;
+    let mut found = source_groups::read(source, &copied, false).await;
     let count = found.groups.len();
-    found.problems.extend(mirrors.copy_offsets(&mut view, found.groups).await?);
+    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, found.groups).await?.problems);
     if found.problems.is_empty() {
         running.sync.lock().synced = Some((tasks::now(), count));
     }
@@ -122,11 +140,15 @@ pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
     same.map(|(name, topic)| (name.clone(), topic.clone())).collect()
 }
 
-/// Stores a leader's failure, or how far a compacted topic is complete, for later leaders.
+/// Stores a leader's failure, or how far the copy has come, for later leaders.
 fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
         return Some(topic.fail(&format!("partition {}: {}", failed.partition, failed.error)));
+    }
+    let has_started = leaders.iter().all(|it| it.is_some_and(|it| it.high_watermark > 0 || it.source_end_offset == 0));
+    if has_started && topic.stored.number(key::STARTED) < leaders.len() as i64 {
+        return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
     }
     let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
     let is_due = complete_ms - topic.stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(tombstone_ms(&topic.stored)? / 4);

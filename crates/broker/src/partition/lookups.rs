@@ -88,7 +88,7 @@ impl Partition {
     /// Moves the log start ahead; says where it is now. −1 means everything that is committed.
     pub(crate) fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
         self.check_leader(NO_EPOCH)?;
-        if !self.rules.load().deletes {
+        if !self.rules.load().deletes || self.check_not_mirrored(false).is_err() {
             return Err(ErrorCode::PolicyViolation);
         }
         let committed = self.log.high_watermark();

@@ -51,11 +51,18 @@ impl Partition {
 
     /// Rejects the appends of producers and coordinators to a mirrored topic.
     #[inline]
-    pub(super) fn check_not_mirrored(&self) -> Result<(), AppendError> {
+    pub(super) fn check_not_mirrored(&self, is_marker: bool) -> Result<(), AppendError> {
         if !self.mirroring.is_read_only.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.mirroring.topic.lock().as_ref().map_or(Ok(()), |topic| Err(AppendError::Mirrored(topic.mirror().into())))
+        let topic = self.mirroring.topic.lock().clone().filter(|topic| !(is_marker && self.has_local_transaction(topic)));
+        topic.map_or(Ok(()), |topic| Err(AppendError::Mirrored(topic.mirror().into())))
+    }
+
+    /// A transaction that wrote while the existing topic joined a mirror must end as its coordinator decides.
+    fn has_local_transaction(&self, topic: &MirroredTopic) -> bool {
+        let common_end = || topic.offsets(key::COMMON_ENDS).get(self.number() as usize).copied().unwrap_or(0);
+        topic.text(key::REMOVES) == "nothing" && self.producers().iter().any(|it| it.transaction_start >= Some(common_end()))
     }
 
     /// Where the records of this leader epoch start. Mirrored batches keep the source's lower epochs, so they come
@@ -121,7 +128,8 @@ impl Partition {
     pub(crate) fn seal_mirrored(&self) -> Result<(Offset, Unacknowledged), AppendError> {
         let gate = self.write_gate.lock();
         let (term, epoch) = self.term_to_append(None, true)?;
-        let first_local = self.mirrored_in(TopicState::Stopping).ok_or(AppendError::NotLeader)?.first_local_epoch();
+        let topic = self.mirrored_in(TopicState::Stopping).filter(|topic| !self.has_local_transaction(topic));
+        let first_local = topic.ok_or(AppendError::NotLeader)?.first_local_epoch();
         let local = self.log.epoch_starts()?.into_iter().find(|start| start.epoch >= first_local);
         let common_end = local.map_or(self.log_end(), |start| start.start_offset);
         let is_sealed = local.is_some() && self.last_header().is_some_and(|it| it.producer_id() == RESET_PRODUCER_ID);
@@ -181,6 +189,10 @@ impl Partition {
             }
             tracing::warn!(partition = %self, from, log_end, copy = %copy.display(),
                 "truncating for a failback; read the copy with `vltava log dump`, then delete it");
+        }
+        if target < common_end && self.log_start() < log_end {
+            // The source has these records too, so an incomplete copy is enough.
+            directory.keep_copy(&self.log, self.log_start(), Truncation::Refetched)?;
         }
         let truncated = self.log.truncate_to(target);
         self.note_truncation(directory);

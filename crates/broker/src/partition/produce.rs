@@ -158,7 +158,7 @@ impl Partition {
             let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_upload(size).map(|()| led));
             let (term, epoch) =
                 led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
-            self.check_not_mirrored()?;
+            self.check_not_mirrored(header.is_control())?;
             append.leader_epoch = epoch;
             let queued = self.log.queue(&append)?;
             Ok(QueuedBatch { term, queued, records: header.count(), repacked, size, conversion: None })

@@ -15,6 +15,8 @@ use crate::tasks::BoxFuture;
 /// A Vltava broker advertises its own API only to this client software.
 pub(crate) const FOREIGN_SOFTWARE_NAME: &str = "vltava-client";
 const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// More than the largest batch that a broker with the default `socket.request.max.bytes` accepts.
+const MAX_RESPONSE_BYTES: usize = 128 << 20;
 
 pub(super) struct Foreign {
     config: ClientConfig,
@@ -47,7 +49,7 @@ impl Transport for Foreign {
                 *self.dialer.lock() = None;
                 PeerError::Misconfigured(error.to_string())
             })?;
-            Ok(Dialed { link: tcp::link(raw.stream), api_versions: raw.api_versions, lifetime: raw.session_lifetime })
+            Ok(Dialed { link: tcp::link(raw.stream, MAX_RESPONSE_BYTES), api_versions: raw.api_versions, lifetime: raw.session_lifetime })
         })
     }
 

@@ -65,7 +65,7 @@ impl Transport for Tcp {
                 }
                 explain(&error, &settings, role)
             })?;
-            let link = link(raw.stream);
+            let link = link(raw.stream, usize::MAX);
             Ok(Dialed { link, api_versions: raw.api_versions, lifetime: raw.session_lifetime })
         })
     }
@@ -104,11 +104,12 @@ fn explain(error: &ConnectError, settings: &Settings, role: Role) -> PeerError {
     })
 }
 
-pub(super) fn link(stream: Box<dyn Stream>) -> Box<dyn Link> {
-    Box::new(TcpLink { stream, buffer: BytesMut::new() })
+pub(super) fn link(stream: Box<dyn Stream>, max_frame_bytes: usize) -> Box<dyn Link> {
+    Box::new(TcpLink { stream, max_frame_bytes, buffer: BytesMut::new() })
 }
 
 struct TcpLink {
+    max_frame_bytes: usize,
     stream: Box<dyn Stream>,
     /// Received bytes. The allocation is used again once the frames that were cut from it are dropped.
     buffer: BytesMut,
@@ -119,6 +120,9 @@ impl TcpLink {
     fn missing(&self) -> Result<Option<(usize, usize)>, PeerError> {
         let Some(&prefix) = self.buffer.first_chunk() else { return Ok(None) };
         let length = frame_length(prefix).map_err(|error| PeerError::Malformed(error.to_string()))?;
+        if length > self.max_frame_bytes {
+            return Err(PeerError::Malformed(format!("a response has {length} bytes, and the limit is {}", self.max_frame_bytes)));
+        }
         Ok(Some((length, (LENGTH_SIZE + length).saturating_sub(self.buffer.len()))))
     }
 }

@@ -35,6 +35,8 @@ pub mod key {
     pub const ERROR: &str = "error";
     /// Up to this time, the copy has missed no tombstone or marker. For a stopped topic, the time of the switch.
     pub const COMPLETE_MS: &str = "complete.ms";
+    /// The number of partitions whose copy has started. From then on, skipped offsets are a hole.
+    pub const STARTED: &str = "started";
     /// The lag at the switch.
     pub const LAG_MS: &str = "lag.ms";
     /// What a rewind may remove: `nothing`, `tail` or `all`.

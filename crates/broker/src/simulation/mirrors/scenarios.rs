@@ -144,6 +144,8 @@ fn topics_partitions_and_configs_follow_and_local_changes_stay() {
     let pair = pair_of(&source, &single(), &[("segment.ms", "1000"), ("min.insync.replicas", "2")]).copy(&[("topics.include", "t.*")]);
     assert_eq!(pair.target().grow_to(3), ErrorCode::PolicyViolation);
     pair.target().set_topic_config("segment.ms", "7000");
+    pair.target().delete_before(2);
+    pair.assert_same(TOPIC, 0, 3);
     assert_eq!(pair.source().grow_to(2), ErrorCode::None);
     ["t2", "_schemas", "other"].into_iter().for_each(|name| pair.source().create_topic(name, &[]));
     pair.source().set_topic_config("segment.ms", "2000");
@@ -166,7 +168,7 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
     pair.source().run_for(3_000);
     pair.source().commit_offset("reset", 0);
     pair.target().commit_offset("moved", 2);
-    pair.run("promote");
+    assert!(pair.run("promote").notes.iter().any(|it| it.contains("group moved has read t further")));
     pair.source().commit_offset("reset", 3);
     pair.source().run_for(3_000);
     assert_eq!(["ahead", "reset", "moved", "private"].map(|group| pair.target().group_offset(group, TOPIC)), [3, 0, 2, -1]);
@@ -200,6 +202,33 @@ fn hole_fails_the_topic() {
     pair.target().until_topic(FORTH, TOPIC, |it| it.state == "paused" && it.lag_records == 2 && it.lag_ms > 1_000);
     pair.run("resume");
     pair.assert_fails("deleted offsets 3 to 3");
+}
+
+#[test]
+fn hole_in_a_partition_that_was_empty_fails_the_topic_also_after_a_restart() {
+    let pair = Pair::new(&single(), &single());
+    pair.source().create_topic(TOPIC, &[]);
+    pair.create(&[("sync.interval.ms", "500")]);
+    pair.target().until_copied(FORTH, 0);
+    pair.target().run_for(2_000);
+    pair.run("pause");
+    pair.target().kill(1);
+    pair.source().append_each(&["a", "b"]);
+    pair.source().delete_before(1);
+    pair.run("resume");
+    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains("offsets 0 to 0"));
+}
+
+#[test]
+fn copied_offsets_do_not_expire_while_the_source_is_gone() {
+    let settings = vec![("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "5000")];
+    let pair = pair_of(&single(), &Shape { settings, ..single() }, &[]).copy(&[]);
+    pair.source().commit_offset("g", 2);
+    pair.source().run_for(3_000);
+    pair.source().kill(1);
+    pair.target().run_for(80_000);
+    pair.run("failover");
+    assert_eq!(pair.target().group_offset("g", TOPIC), 2);
 }
 
 #[test]
