@@ -53,6 +53,10 @@ store:
   # A Secret with accessKeyId and secretAccessKey. For Azure these are the account's name and key. Google needs only
   # secretAccessKey, with a JSON key. Empty: the cloud identity of `serviceAccount`.
   secretName: ""
+  # Pods with empty volumes restore the cluster from the bucket. It needs a new installation with a new clusterId.
+  restore: false
+  # Restore although objects are missing or corrupt.
+  acceptLoss: false
 
 # Access from outside Kubernetes, with one Service for each broker.
 external:

@@ -48,6 +48,10 @@ pub struct Restore {
     /// Format without initial voters: this node discovers the quorum when it starts.
     #[arg(short = 'N', long, requires = "cluster_id")]
     no_initial_controllers: bool,
+    /// For a container's start script: read the KAFKA_* variables, as `vltava serve --from-env` does. On a node that
+    /// is only a broker, it is then no error if the restored cluster already runs.
+    #[arg(long, requires = "cluster_id")]
+    from_env: bool,
     /// Restore although objects are missing or corrupt.
     #[arg(long)]
     accept_loss: bool,
@@ -60,7 +64,10 @@ impl Restore {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
         self.set.push(format!("vltava.store.url={}", self.url));
-        let (settings, _) = config_file::load(self.config.as_deref(), &self.set)?;
+        let settings = match self.from_env {
+            true => crate::serve::load_environment(self.config.as_deref(), &self.set, &[])?.0.settings,
+            false => config_file::load(self.config.as_deref(), &self.set)?.0,
+        };
         let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
         let has_peers = settings.quorum_voters().len() > 1
             || !(settings.is_broker() && settings.is_controller())
@@ -82,7 +89,15 @@ impl Restore {
             ..broker::Format::default()
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let restored = runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system()))?;
+        let restored = match runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system())) {
+            Err(broker::RestoreError::UsedClusterId(id)) if self.from_env && !settings.is_controller() => {
+                let mut report = Report::new();
+                report.line(format!("cluster {id} already runs, so this broker joins it when it starts"));
+                report.set("formatted", false);
+                return Ok(report.print(self.json)?);
+            }
+            result => result?,
+        };
         let (mut report, cluster_id) = (describe(&restored), restore.format.cluster_id);
         if restored.is_formatted {
             report.line(format!("formatted for cluster {cluster_id}; start the node with vltava.store.url={}", store.url()));

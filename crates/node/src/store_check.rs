@@ -24,7 +24,7 @@ enum Verb {
 
 /// Check the credentials, permissions, conditional writes and latency of an object store.
 ///
-/// It writes and deletes 8 MiB below vltava/check-*, and is safe while a cluster uses the store.
+/// It writes and deletes 8 MiB below vltava-check-*, and is safe while a cluster uses the store.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava store check server.properties           also with the keys of Aiven's plug-in

@@ -1,4 +1,4 @@
-//! Tries every kind of request that a node sends, in a directory of its own below `vltava/`.
+//! Tries every kind of request that a node sends, in a directory of its own.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Store {
     /// Checks permissions and semantics, and measures latency. If nothing can be written, that is the only step.
     pub async fn check(&self) -> Vec<Step> {
         let random = Random::seeded(Random::system().next_u64());
-        let directory = format!("vltava/check-{:016x}", random.next_u64());
+        let directory = format!("vltava-check-{:016x}", random.next_u64());
         let names = ["small", "raced", "large"].map(|name| format!("{directory}/{name}"));
         let [small, raced, large] = &names;
         let content: Bytes = (0..SAMPLE_BYTES / 16).flat_map(|_| random.next_16()).collect();

@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::instrument::WithSubscriber;
 
+use crate::directory::{create_private, fsync_parent};
 use crate::error::{CHECK_NETWORK, check_size, explain};
 use crate::monitor::Operation;
 use crate::{ErrorKind, Object, Result, StoreError, is_valid_name, providers};
@@ -99,13 +100,23 @@ impl Client {
         path.as_ref().strip_prefix(&self.prefix).filter(|name| is_valid_name(name)).map(str::to_owned)
     }
 
+    /// In a directory, keeps other users out of `vltava/`, whose backups contain secrets.
+    async fn protect(&self, name: &str) -> Result<()> {
+        if self.config.provider != StoreProvider::File || !name.starts_with("vltava/") {
+            return Ok(());
+        }
+        self.start(Operation::Put, name, create_private(format!("/{}vltava", self.prefix).into()).boxed()).await
+    }
+
     pub(crate) async fn put(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
+        self.protect(name).await?;
         let (objects, path) = self.locate(name)?;
         let request = async move { objects.put_opts(&path, content.into_iter().collect(), options).await.map(drop) };
         self.start(Operation::Put, name, request.boxed()).await
     }
 
     pub(crate) async fn start_multipart(&self, name: &str) -> Result<Box<dyn MultipartUpload>> {
+        self.protect(name).await?;
         let (objects, path) = self.locate(name)?;
         self.start(Operation::Put, name, async move { objects.put_multipart(&path).await }.boxed()).await
     }
@@ -193,18 +204,6 @@ impl Client {
             Err(error) if error.is_not_found() => Ok(()),
             result => result,
         }
-    }
-}
-
-/// The library does not fsync a deletion. After a power cut, a restore could then find a replaced segment again.
-async fn fsync_parent(path: &Path) -> object_store::Result<()> {
-    let mut parent = std::path::PathBuf::from(format!("/{path}"));
-    parent.pop();
-    match tokio::task::spawn_blocking(move || runtime::Disk::os().sync_dir(&parent)).await? {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(object_store::Error::Generic { store: "file", source: Box::new(error) })
-        }
-        _ => Ok(()),
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod check;
 mod client;
+mod directory;
 mod error;
 mod monitor;
 mod providers;

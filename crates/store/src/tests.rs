@@ -58,6 +58,14 @@ async fn a_directory_and_the_simulated_store_give_the_same_results() {
 }
 
 #[tokio::test]
+async fn other_users_cannot_read_the_backup_in_a_directory() {
+    use std::os::unix::fs::MetadataExt;
+    let (root, store) = directory("p-");
+    store.put("vltava/0/metadata/1", Bytes::new()).await.unwrap();
+    assert_eq!(root.path().join("a bucket%20/p-vltava").metadata().unwrap().mode() & 0o077, 0);
+}
+
+#[tokio::test]
 async fn a_listing_spans_pages() {
     let (root, store) = directory("");
     store.put("first", Bytes::new()).await.unwrap();

@@ -172,7 +172,7 @@ const COMMANDS: Layers = &[
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
 
-const NODE: Layers = &[&["format", "restore", "service"], &["registry", "worker"], &["serve"], &["dev", "store_check"]];
+const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev", "restore", "store_check"]];
 
 #[rustfmt::skip]
 const KAFKA_TOOLS: Layers = &[

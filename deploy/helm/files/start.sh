@@ -84,4 +84,8 @@ fi
 KAFKA_NODE_ID=$((FIRST_NODE_ID + ordinal)) KAFKA_PROCESS_ROLES=$(join "${roles[@]}")
 KAFKA_LISTENERS=$(join "${bound[@]}") KAFKA_ADVERTISED_LISTENERS=$(join "${advertised[@]}")
 export KAFKA_NODE_ID KAFKA_PROCESS_ROLES KAFKA_LISTENERS KAFKA_ADVERTISED_LISTENERS
+if [[ -v RESTORE_URL && ! -e /var/lib/kafka/data/log/meta.properties ]]; then
+  vltava restore "$RESTORE_URL" -c /etc/vltava/server.properties --from-env --cluster-id="$CLUSTER_ID" \
+    ${ACCEPT_LOSS:+--accept-loss} >&2
+fi
 exec vltava serve /etc/vltava/server.properties --from-env "$@"

@@ -88,6 +88,10 @@ spec:
         {{- if $.Values.auth.enabled }}
         {{- include "vltava.password" (list "ADMIN_PASSWORD" $.Values.auth.adminSecretName) | nindent 8 }}
         {{- end }}
+        {{- if ($.Values.store).restore }}
+        - {name: RESTORE_URL, value: {{ quote $.Values.store.url }}}
+        - {name: ACCEPT_LOSS, value: "{{ if $.Values.store.acceptLoss }}true{{ end }}"}
+        {{- end }}
         {{- with ($.Values.store).secretName }}
         {{- if not (hasPrefix "gs:" $.Values.store.url) }}
         - {name: KAFKA_VLTAVA_STORE_ACCESS_KEY_ID, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: accessKeyId}}}

@@ -17,6 +17,9 @@
 {{- if and (or ($v.store).endpoint ($v.store).region ($v.store).secretName) (not ($v.store).url) -}}
   {{- fail "the other values of store need store.url" -}}
 {{- end -}}
+{{- if and ($v.store).restore (not (and $v.clusterId ($v.store).url)) -}}
+  {{- fail "store.restore needs store.url and a new clusterId; `vltava kafka-storage random-uuid` prints one" -}}
+{{- end -}}
 
 {{- $budget := max 0x10000000 (get $v.config "vltava.memory.bytes" | int64) -}}
 {{- range $set := include "vltava.sets" . | fromYaml -}}

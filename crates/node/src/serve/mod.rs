@@ -21,7 +21,7 @@ use terminal::exit::Failure;
 
 use crate::registry;
 use crate::service::StopSignals;
-pub(crate) use environment::keys_of_environment;
+pub(crate) use environment::{keys_of_environment, load as load_environment};
 
 /// A node that is told to stop before it is up may take so long to be up and stop cleanly.
 const LONGEST_START: Duration = Duration::from_secs(5);

@@ -27,7 +27,7 @@ pub(super) const STARTED_LINE: &str = "Transitioning from RECOVERY to RUNNING. K
 type Keys = BTreeMap<String, String>;
 
 /// The options of a node that is configured by the environment, and that formats empty directories.
-pub(super) fn load(
+pub(crate) fn load(
     file: Option<&Path>,
     set: &[String],
     default: &[String],
