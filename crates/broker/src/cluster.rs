@@ -25,6 +25,7 @@ struct Published {
     offset: Watched<Offset>,
     announced: Mutex<(Offset, Arc<ClusterImage>)>,
     applying: AtomicI64,
+    origin: Mutex<Option<u64>>,
     kraft_version: AtomicI16,
     broker_epoch: AtomicI64,
     supported: Vec<FeatureRange>,
@@ -40,6 +41,7 @@ impl Cluster {
             offset: Watched::new(NO_OFFSET),
             announced: Mutex::new((NO_OFFSET, Arc::default())),
             applying: AtomicI64::new(NO_OFFSET),
+            origin: Mutex::default(),
             kraft_version: AtomicI16::new(0),
             broker_epoch: AtomicI64::new(-1),
             supported,
@@ -62,7 +64,13 @@ impl Cluster {
         self.0.applying.load(Ordering::Acquire)
     }
 
-    pub(crate) fn begin_applying(&self, offset: Offset) {
+    /// The checksum of the metadata log's first batch, if it is known.
+    pub(crate) fn origin(&self) -> Option<u64> {
+        *self.0.origin.lock()
+    }
+
+    pub(crate) fn begin_applying(&self, offset: Offset, origin: Option<u64>) {
+        *self.0.origin.lock() = origin;
         self.0.applying.store(offset, Ordering::Release);
     }
 

@@ -186,13 +186,13 @@ impl Chain {
     pub(crate) fn covers(&self, offsets: Range<Offset>, generation: u64) -> bool {
         let offsets = offsets.start.max(self.log.start)..offsets.end;
         self.covered_from(offsets.start) >= offsets.end
-            && self.within(offsets).iter().all(|piece| u64::from(piece.segment.generation) >= generation)
+            && self.within(offsets).iter().all(|piece| piece.segment.generation >= generation)
     }
 
     /// Do higher generations have all of the segment's records in this log?
     pub(crate) fn shadows(&self, segment: &Segment) -> bool {
         let offsets = self.valid_part(segment);
-        !offsets.is_empty() && self.covers(offsets, u64::from(segment.generation) + 1)
+        !offsets.is_empty() && self.covers(offsets, segment.generation + 1)
     }
 
     /// The log start offset after retention: the oldest pieces go while they are older than `oldest_ms`, or fit into

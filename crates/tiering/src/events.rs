@@ -82,7 +82,7 @@ impl Author {
             push(&mut unknown_tags, METADATA_OFFSET_TAG, self.metadata_offset);
         }
         if segment.generation > 0 {
-            push(&mut unknown_tags, GENERATION_TAG, segment.generation.into());
+            push(&mut unknown_tags, GENERATION_TAG, segment.generation as i64);
             push(&mut unknown_tags, CLEANED_TO_TAG, segment.cleaned_to);
         }
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };

@@ -25,7 +25,7 @@ pub use chain::{Chain, Piece, history_of};
 pub use chunks::{CHUNK_BYTES, ChunkChecksums, Chunks};
 pub use events::{Author, Event};
 pub use manifest::{MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest, Sections};
-pub use owner::Owner;
+pub use owner::{Lineage, Owner};
 pub use segment::{INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, PartitionKey, Segment, epochs_within};
 
 /// Why the content of an object is invalid.

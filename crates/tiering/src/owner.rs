@@ -1,6 +1,7 @@
 //! `vltava/owner`: the cluster that may write and delete below a store's URL.
 
 use bytes::Bytes;
+use types::Uuid;
 
 use crate::FormatError;
 
@@ -24,20 +25,76 @@ impl Owner {
         Owner { cluster_id: cluster_id.to_owned(), incarnation }
     }
 
-    /// Lines of `key=value`. The last one has the CRC-32C of the others.
+    /// The object's content.
     pub fn encode(&self) -> Bytes {
-        let lines = format!("cluster.id={}\nincarnation={}\n", self.cluster_id, self.incarnation);
-        format!("{lines}crc={:08x}\n", crc_fast::crc32_iscsi(lines.as_bytes())).into()
+        seal(&format!("cluster.id={}\nincarnation={}\n", self.cluster_id, self.incarnation))
     }
 
-    /// Reads the object. Unknown keys are ignored.
+    /// Reads the object.
     pub fn decode(content: &[u8]) -> Result<Owner, FormatError> {
-        let parse = || {
-            let (lines, crc) = std::str::from_utf8(content).ok()?.rsplit_once("crc=")?;
-            let value = |key: &str| lines.lines().find_map(|line| line.strip_prefix(key));
-            let owner = Owner::new(value("cluster.id=")?, value("incarnation=")?.parse().ok()?);
-            (u32::from_str_radix(crc.trim_end(), 16) == Ok(crc_fast::crc32_iscsi(lines.as_bytes()))).then_some(owner)
-        };
-        parse().ok_or_else(|| "expected cluster.id, incarnation and a matching crc".into())
+        let lines = unseal(content)?;
+        let owner = values::<String>(lines, "cluster.id=").zip(values(lines, "incarnation=")).next();
+        owner.map(|(cluster_id, incarnation)| Owner { cluster_id, incarnation }).ok_or_else(|| "it names no cluster".into())
     }
+}
+
+/// `vltava/<incarnation>/lineage`: identifies the owner's metadata log. Nodes that lose all their disks are often
+/// formatted with the same cluster id again, and that empty cluster must not pass as the owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lineage {
+    /// The checksum of the log's first batch. It is unknown if Apache Kafka has deleted that batch, and before a
+    /// restored cluster starts.
+    pub origin: Option<u64>,
+    /// Some of its topics.
+    pub topics: Vec<Uuid>,
+}
+
+impl Lineage {
+    const MAX_TOPICS: usize = 32;
+
+    /// The name of the object.
+    pub fn name(incarnation: u64) -> String {
+        format!("vltava/{incarnation}/lineage")
+    }
+
+    /// Prefers the internal topics, which are seldom deleted.
+    pub fn new<'t>(origin: Option<u64>, topics: impl Iterator<Item = (&'t str, Uuid)>) -> Lineage {
+        let mut topics: Vec<_> = topics.map(|(name, id)| (!name.starts_with("__"), id)).collect();
+        topics.sort_unstable();
+        Lineage { origin, topics: topics.into_iter().take(Lineage::MAX_TOPICS).map(|(_, id)| id).collect() }
+    }
+
+    /// Can it describe a cluster with this origin and these topics? A newly formatted cluster knows its origin.
+    pub fn admits(&self, origin: Option<u64>, has_topic: impl Fn(Uuid) -> bool) -> bool {
+        origin.is_none()
+            || origin == self.origin
+            || self.topics.iter().copied().any(has_topic)
+            || (self.origin.is_none() && self.topics.is_empty())
+    }
+
+    /// The object's content.
+    pub fn encode(&self) -> Bytes {
+        let origin = self.origin.iter().map(|origin| format!("origin={origin}\n"));
+        seal(&origin.chain(self.topics.iter().map(|id| format!("topic={id}\n"))).collect::<String>())
+    }
+
+    /// Reads the object.
+    pub fn decode(content: &[u8]) -> Result<Lineage, FormatError> {
+        unseal(content).map(|lines| Lineage { origin: values(lines, "origin=").next(), topics: values(lines, "topic=").collect() })
+    }
+}
+
+/// Ends lines of `key=value` with one that has their CRC-32C.
+fn seal(lines: &str) -> Bytes {
+    format!("{lines}crc={:08x}\n", crc_fast::crc32_iscsi(lines.as_bytes())).into()
+}
+
+fn unseal(content: &[u8]) -> Result<&str, FormatError> {
+    let lines = std::str::from_utf8(content).ok().and_then(|text| text.rsplit_once("crc=")).map(|(lines, _)| lines);
+    lines.filter(|lines| seal(lines) == content).ok_or_else(|| "wrong checksum".into())
+}
+
+fn values<T: std::str::FromStr>(lines: &str, key: &str) -> impl Iterator<Item = T> {
+    lines.lines().filter_map(move |line| line.strip_prefix(key)?.parse().ok())
 }

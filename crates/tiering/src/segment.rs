@@ -68,7 +68,7 @@ pub struct Segment {
     /// False if it is known that no aborted transaction ends in it.
     pub has_aborted: bool,
     /// 0 for a plain copy. Where segments overlap, a higher generation shadows a lower one.
-    pub generation: u32,
+    pub generation: u64,
     /// The compaction that wrote it had seen the keys up to this offset; 0 for a plain copy.
     pub cleaned_to: Offset,
     /// The key prefix and the path that Aiven's plug-in has recorded, if any.

@@ -14,9 +14,9 @@ fn partition() -> PartitionId {
     PartitionId::new("events", Uuid::from_bytes([7; 16]), 3)
 }
 
-fn segment(id: u8, offsets: Range<i64>, history: &[(i32, i64)], generation: u32) -> Arc<Segment> {
+fn segment(id: u8, offsets: Range<i64>, history: &[(i32, i64)], generation: u64) -> Arc<Segment> {
     let (start, end, epochs) = (offsets.start, offsets.end, epochs_within(history, offsets));
-    let (id, size, cleaned_to) = (Uuid::from_bytes([id; 16]), 10 * (end - start) as u32, end * i64::from(generation.min(1)));
+    let (id, size, cleaned_to) = (Uuid::from_bytes([id; 16]), 10 * (end - start) as u32, end * i64::from(generation > 0));
     Arc::new(Segment { id, start, end, size, max_timestamp: end, epochs, generation, cleaned_to, ..Segment::default() })
 }
 
@@ -37,7 +37,7 @@ fn chain_of(catalog: &Catalog) -> Chain {
 proptest! {
     #[test]
     fn chain_has_the_highest_generation_of_the_own_history_at_each_offset(
-        drawn in prop::collection::vec((0..50_i64, 1..20_i64, any::<bool>(), 0..3_u32), 0..12),
+        drawn in prop::collection::vec((0..50_i64, 1..20_i64, any::<bool>(), 0..3_u64), 0..12),
         (fork, start, end) in (11..40_i64, 0..10_i64, 40..70_i64),
     ) {
         let (own, other) = ([(0, 0), (1, 10), (3, fork)], [(0, 0), (1, 10), (2, 45)]);
@@ -58,7 +58,7 @@ proptest! {
 
     #[test]
     fn late_and_repeated_records_never_uncover_an_offset(
-        steps in prop::collection::vec((0..4_u8, 0..6_i64, 1..4_i64, 0..3_u32, any::<prop::sample::Index>()), 0..80),
+        steps in prop::collection::vec((0..4_u8, 0..6_i64, 1..4_i64, 0..3_u64, any::<prop::sample::Index>()), 0..80),
     ) {
         let (mut catalog, mut in_flight, mut covered) = (Catalog::default(), Vec::new(), Vec::new());
         for (id, (kind, start, length, generation, index)) in (0..).zip(steps) {

@@ -461,6 +461,7 @@ impl Driver {
         let mut deleted_topics = slot.take().map(|earlier| earlier.deleted_topics).unwrap_or_default();
         deleted_topics.append(&mut self.deleted_topics);
         *slot = Some(Committed {
+            origin: self.machine.log_identity().origin,
             image: Arc::new(self.committed.published().clone()),
             offset: self.committed_end - 1,
             kraft_version: self.machine.kraft_version(),

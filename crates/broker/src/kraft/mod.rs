@@ -115,6 +115,8 @@ pub(crate) struct Committed {
     /// The offset of the last record in it.
     pub(crate) offset: Offset,
     pub(crate) kraft_version: i16,
+    /// The checksum of the log's first batch, if it is known.
+    pub(crate) origin: Option<u64>,
     /// The topics that records deleted since the previous one.
     pub(crate) deleted_topics: Vec<Uuid>,
 }

@@ -49,6 +49,11 @@ pub(crate) enum RemoteError {
     )]
     Foreign(String),
     #[error(
+        "the object store belongs to another cluster with the same id, so this cluster neither writes nor deletes \
+         there; if the disks were lost, run `vltava restore` on empty disks, and otherwise use another vltava.store.url"
+    )]
+    Reformatted,
+    #[error(
         "the object store lacks {0}; set the vltava.store.url under which the segments were written, the same on all \
          brokers, or delete the tiered topics if their objects are lost"
     )]
@@ -107,6 +112,8 @@ pub(crate) struct Remote {
     config: Option<StoreConfig>,
     /// The last check of `vltava/owner`, and when it expires.
     owner: tokio::sync::Mutex<Option<(Instant, Result<Owner, RemoteError>)>>,
+    /// Set once the store's lineage has admitted this cluster.
+    is_descendant: std::sync::atomic::AtomicBool,
     cache: cache::Cache,
     fetches: fetch::Fetches,
 }
@@ -126,6 +133,7 @@ impl Remote {
             stats: Default::default(),
             config: logs.settings.store(),
             owner: Default::default(),
+            is_descendant: false.into(),
             cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
             fetches: fetch::Fetches::new(cache_bytes / 6),
             store,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use storage::StartState;
 use store::ErrorKind;
 use tiering::{Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES};
-use tiering::{Manifest, Owner, PartitionId, Sections, Segment, State};
+use tiering::{Lineage, Manifest, Owner, PartitionId, Sections, Segment, State};
 use types::LeaderEpoch;
 
 use super::{CATALOG_TOPIC, Remote, RemoteError};
@@ -40,27 +40,59 @@ impl Remote {
             return result.clone();
         }
         let began = tasks::now();
-        let result = Box::pin(download(|| self.read_owner())).await.and_then(|owner| {
-            let is_foreign = owner.cluster_id != self.cluster_id.as_str();
-            self.stats.is_foreign.store(is_foreign, Ordering::Relaxed);
-            if is_foreign { Err(RemoteError::Foreign(owner.cluster_id)) } else { Ok(owner) }
-        });
+        let result = Box::pin(download(|| self.read_owner())).await;
+        match &result {
+            Err(error @ (RemoteError::Foreign(_) | RemoteError::Reformatted)) => {
+                self.note_problem(error);
+                if !self.stats.is_foreign.swap(true, Ordering::Relaxed) {
+                    tracing::error!("{error}");
+                }
+            }
+            Err(_) => {}
+            Ok(_) => self.stats.is_foreign.store(false, Ordering::Relaxed),
+        }
         *last = Some((if result.is_ok() { began + OWNER_CHECK_LIFETIME } else { tasks::now() }, result.clone()));
         result
     }
 
     async fn read_owner(&self) -> Result<Owner, RemoteError> {
-        let content = match self.store.get(Owner::NAME, Owner::MAX_BYTES).await {
-            Err(error) if error.is_not_found() => {
-                self.check_has_segments().await?;
-                match self.store.create(Owner::NAME, Owner::new(&self.cluster_id, 0).encode()).await {
-                    Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
-                    _ => self.store.get(Owner::NAME, Owner::MAX_BYTES).await?,
-                }
-            }
-            content => content?,
-        };
-        Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))
+        self.logs.cluster.reached(0).await;
+        let content = self.read_or_claim(Owner::NAME, Owner::new(&self.cluster_id, 0).encode()).await?;
+        let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
+        if owner.cluster_id != self.cluster_id.as_str() {
+            return Err(RemoteError::Foreign(owner.cluster_id));
+        }
+        if !self.is_descendant.load(Ordering::Relaxed) {
+            self.check_lineage(&Lineage::name(owner.incarnation)).await?;
+            self.is_descendant.store(true, Ordering::Relaxed);
+        }
+        Ok(owner)
+    }
+
+    async fn check_lineage(&self, name: &str) -> Result<(), RemoteError> {
+        let cluster = &self.logs.cluster;
+        let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|it| (it.name.as_str(), it.id)));
+        let stored = Lineage::decode(&self.read_or_claim(name, own.encode()).await?).map_err(|error| RemoteError::corrupt(name, error))?;
+        if !stored.admits(own.origin, |id| cluster.image().topic_by_id(id).is_some()) {
+            return Err(RemoteError::Reformatted);
+        }
+        if own.origin.is_some() && own.origin != stored.origin {
+            self.store.put(name, own.encode()).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads an object, which gets this content if it does not exist.
+    async fn read_or_claim(&self, name: &str, content: bytes::Bytes) -> Result<bytes::Bytes, RemoteError> {
+        match self.store.get(name, Owner::MAX_BYTES).await {
+            Err(error) if error.is_not_found() => self.check_has_segments().await?,
+            read => return Ok(read?),
+        }
+        self.is_descendant.store(false, Ordering::Relaxed);
+        match self.store.create(name, content).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(self.store.get(name, Owner::MAX_BYTES).await?),
+        }
     }
 
     /// A mistyped URL looks like a new store, unless the catalog has segments.

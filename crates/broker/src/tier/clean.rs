@@ -78,7 +78,8 @@ impl Leader<'_> {
         let (generation, chain) = (self.next_generation(Uuid::ZERO)?, self.chain()?);
         let is_copied = chain.covered_from(chain.log().start) >= log.purged_offset()?;
         let dirty = plan(&chain, &log.options(), log.last_stable_offset(), self.remote.logs.clock.now_ms());
-        let Some(dirty) = dirty.filter(|_| is_copied) else { return Ok(false) };
+        let last = chain.pieces().iter().rfind(|piece| piece.is_whole());
+        let Some(last) = last.filter(|_| is_copied && dirty.is_some()) else { return Ok(false) };
         // The wait is limited, because this task also copies.
         let Some(_permit) = tasks::timeout(READ_BACKOFF, manager.cleaner.acquire()).await else { return Ok(true) };
         let settings = self.remote.logs.live_settings();
@@ -86,6 +87,10 @@ impl Leader<'_> {
         if !settings.get_bool("log.cleaner.enable") || !self.has_only_vltava_replicas().await {
             return Ok(false);
         }
+        // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
+        let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
+        let dirty = plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
+        let Some(dirty) = dirty else { return Ok(false) };
         let options = CleanerOptions {
             dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize).clamp(1, manager.upload_kibibytes as usize * 512).max(READ_BYTES),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
@@ -116,7 +121,7 @@ impl Leader<'_> {
     }
 
     /// Returns the offset up to which it has cleaned.
-    async fn run_cleaner(&mut self, chain: &Chain, dirty: Range<Offset>, mut generation: u32, options: CleanerOptions) -> Result<Offset, RemoteError> {
+    async fn run_cleaner(&mut self, chain: &Chain, dirty: Range<Offset>, mut generation: u64, options: CleanerOptions) -> Result<Offset, RemoteError> {
         let (remote, partition, all) = (self.remote, self.partition, chain.log().start..dirty.end);
         remote.owner().await?;
         let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
@@ -132,7 +137,7 @@ impl Leader<'_> {
         let (run, mut pieces) = (Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner }, chain.within(all));
         while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
             let (group, rest) = pieces.split_at(group_length(pieces, partition.log().options().segment_bytes).ok_or(RemoteError::Outdated)?);
-            generation += u32::from(Box::pin(self.replace(&run, group, generation, &mut position)).await?);
+            generation += u64::from(Box::pin(self.replace(&run, group, generation, &mut position)).await?);
             pieces = rest;
             // The disk must not fill up during a long run. The next round reports the errors.
             while matches!(Box::pin(self.copy()).await, Ok(true)) {
@@ -143,7 +148,7 @@ impl Leader<'_> {
     }
 
     /// Returns false if the group stays as it is.
-    async fn replace(&self, run: &Run<'_>, group: &[Piece], generation: u32, position: &mut CleanerPosition) -> Result<bool, RemoteError> {
+    async fn replace(&self, run: &Run<'_>, group: &[Piece], generation: u64, position: &mut CleanerPosition) -> Result<bool, RemoteError> {
         let (last, mut repeated) = (&group[group.len() - 1], position.clone());
         let offsets = group[0].start..last.end;
         let (size, has_changed) = self.filter(run, offsets.clone(), position, None).await?;

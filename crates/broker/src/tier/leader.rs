@@ -79,10 +79,10 @@ impl<'m> Leader<'m> {
         Uuid::from_random(self.remote.client.random.next_16())
     }
 
-    /// A generation that shadows all segments but this one.
-    pub(super) fn next_generation(&self, except: Uuid) -> Result<u32, RemoteError> {
+    /// A generation that shadows all segments but this one, also those of earlier leaders that the catalog has forgotten.
+    pub(super) fn next_generation(&self, except: Uuid) -> Result<u64, RemoteError> {
         let highest = self.remote.catalog.with(self.id.key(), |it| it.all().filter(|it| it.id != except).map(|it| it.generation).max())?;
-        Ok(highest.flatten().unwrap_or(0).saturating_add(1))
+        Ok(highest.flatten().unwrap_or(0).max((self.epoch as u64) << 32) + 1)
     }
 
     pub(super) fn state(&self, draft: &Draft) -> Result<Option<State>, RemoteError> {

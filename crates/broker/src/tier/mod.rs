@@ -160,6 +160,8 @@ impl Manager {
         self.remote.catalog.loaded(partition.remote_key()).await?;
         let epoch = partition.as_leader(|it| it.epoch());
         if leader.as_ref().map(|it| it.epoch) != epoch {
+            // The image that elects this broker may also change the topic's settings, which the publisher applies later.
+            self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];

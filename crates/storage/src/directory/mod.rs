@@ -81,7 +81,7 @@ impl LogDirectory {
     }
 
     /// Replaces such a file, without an fsync.
-    pub fn write_cache(&self, name: &str, content: &[u8]) -> std::io::Result<()> {
+    pub fn write_cache(&self, name: &str, content: &[u8]) -> io::Result<()> {
         self.disk.write_replacing(&self.path.join(name), content)
     }
 

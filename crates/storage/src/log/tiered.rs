@@ -49,6 +49,14 @@ pub struct StartState {
     pub producers: Vec<u8>,
 }
 
+impl StartState {
+    /// The last stable offset of a log that ends here; `None` if the snapshot is corrupt.
+    pub fn last_stable_offset(&self) -> Option<Offset> {
+        let producers = Producers::from_snapshot(&self.producers, self.offset, usize::MAX).ok()?;
+        producers.open_transactions().map(|(first_offset, _)| first_offset).chain([self.offset]).min()
+    }
+}
+
 /// A segment on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -93,3 +93,18 @@ fn tombstone_stays_while_an_older_segment_may_be_in_the_store() {
         assert_eq!(values, Vec::from_iter(has_tombstone.then_some(None)), "T5");
     }
 }
+
+#[test]
+fn record_replaces_no_other_before_its_commit_marker_is_in_the_store() {
+    let mut world = start(&[A], COMPACTED);
+    configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "true")]);
+    put(&mut world, "key", Some("old"));
+    transact(&mut world, 1, Ok(("key", "new")));
+    world.run_for(1_100);
+    transact(&mut world, 1, Err(true));
+    world.run_for(8_000);
+    assert_eq!((segment_objects(&world).len(), committed(&mut world).len()), (3, 2));
+    configure(&mut world, Some(TOPIC), TIERED);
+    world.run_for(8_000);
+    assert_eq!(world.values(), ["new"]);
+}

@@ -403,3 +403,18 @@ fn segment_without_checksums_never_gives_a_wrong_batch() {
     world.bucket.insert(&log_name, log.clone());
     assert_eq!(fetch(&mut world, 0, 3), (ErrorCode::None, log.len()));
 }
+
+#[test]
+fn empty_cluster_with_the_same_id_leaves_the_store_alone() {
+    let old = tiered(&[A]).bucket.objects();
+    let mut world = World::new(&with_store(crate::simulation::shape::Shape { seed: 2, ..shape(1) }));
+    old.iter().for_each(|(name, bytes)| world.bucket.insert(name, bytes.clone()));
+    world.shape.nodes().for_each(|id| world.plan_start(id, 60_000));
+    world.settle();
+    let mut client = world.client("admin");
+    world.complete(async move { admin::create(&mut client, TOPIC, 1, TIERED).await });
+    world.run_for(30_000);
+    assert!(world.bucket.objects() == old, "T7");
+    let mut problems = world.nodes().filter_map(|node| node.broker.as_ref()?.remote.as_ref()?.problem());
+    assert!(matches!(problems.next(), Some(RemoteError::Reformatted)));
+}
