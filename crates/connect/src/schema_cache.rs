@@ -3,7 +3,7 @@
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use connect_api::{Result, Schema, SchemaParts, json};
+use connect_api::{Result, Schema, SchemaParts, Type, json};
 use foldhash::HashMap;
 
 /// The default number of schemas in a cache.
@@ -12,6 +12,7 @@ pub(crate) const DEFAULT_CAPACITY: usize = 1000;
 const MAX_TEXT_BYTES: usize = 4 << 20;
 /// The most schemas in an [`Interned`], which searches them one by one.
 const MAX_INTERNED: usize = 128;
+const MAX_INTERNED_BYTES: usize = 256 << 10;
 
 /// Values by the identity of a schema, as in [`Schema::is`]. A full cache is emptied.
 pub(crate) struct SchemaCache<T> {
@@ -50,11 +51,22 @@ pub(crate) struct Interned(Vec<Schema>);
 
 impl Interned {
     pub(crate) fn get(&mut self, schema: Schema) -> Schema {
+        if memory_bytes(&schema) > MAX_INTERNED_BYTES {
+            return schema;
+        }
         let schema = self.0.iter().position(|known| *known == schema).map_or(schema, |index| self.0.remove(index));
         self.0.insert(0, schema.clone());
         self.0.truncate(MAX_INTERNED);
         schema
     }
+}
+
+fn memory_bytes(schema: &Schema) -> usize {
+    let inner = match &schema.kind {
+        Type::Array(item) => memory_bytes(item),
+        _ => schema.fields().iter().map(|field| field.name.len() + memory_bytes(&field.schema)).sum(),
+    };
+    size_of::<SchemaParts>() + schema.name.as_deref().map_or(0, str::len) + inner
 }
 
 /// Schemas by their JSON text. Equal text gives the same schema, so later stages can cache by identity.

@@ -21,8 +21,9 @@
   {{- fail "store.restore needs store.url and a new clusterId; `vltava kafka-storage random-uuid` prints one" -}}
 {{- end -}}
 
-{{- $budget := max 0x10000000 (get $v.config "vltava.memory.bytes" | int64) -}}
-{{- range $set := include "vltava.sets" . | fromYaml -}}
+{{- range $role, $set := include "vltava.sets" . | fromYaml -}}
+  {{- /* All nodes share the key, but only brokers use that much. */ -}}
+  {{- $budget := max 0x10000000 (ternary (get $v.config "vltava.memory.bytes" | int64) 0 (eq $role "broker")) -}}
   {{- with ((get $v $set.values).resources.limits).memory -}}
     {{- if lt (include "vltava.bytes" . | int64) $budget -}}
       {{- fail (printf "%s.resources.limits.memory is %v, but a node may use %dMi (vltava.memory.bytes, at least 256Mi): raise the limit, best to twice that" $set.values . (div $budget 0x100000)) -}}

@@ -1,8 +1,8 @@
 {{- $values := .Values.serviceAccount | default dict }}
 {{- $account := include "vltava.account" . | default (include "vltava.name" .) }}
-{{- $created := list }}
+{{- $created := dict }}
 {{- if or $values.create (and (not $values.name) (or $values.annotations .Values.rack.enabled)) }}
-  {{- $created = list $account }}
+  {{- $_ := set $created $account $values.annotations }}
 {{- else if $values.annotations }}
   {{- fail "serviceAccount.annotations cannot change an existing account: set serviceAccount.create=true" }}
 {{- end }}
@@ -11,19 +11,20 @@
 {{- range include "vltava.installedPods" . | fromJson }}
   {{- if .readsRack }}{{ $readers = append $readers .serviceAccount }}{{ end }}
   {{- range without (compact (list .serviceAccount)) "default" }}
-    {{- $owner := include "vltava.lookup" (list $ "v1" "ServiceAccount" .) | fromJson | dig "metadata" "labels" dict }}
-    {{- if and (eq (get $owner "app.kubernetes.io/name") "vltava") (eq (get $owner "app.kubernetes.io/instance") $.Release.Name) }}
-      {{- $created = append $created . }}
+    {{- $old := include "vltava.lookup" (list $ "v1" "ServiceAccount" .) | fromJson }}
+    {{- $owner := dig "metadata" "labels" dict $old }}
+    {{- if and (not (hasKey $created .)) (eq (get $owner "app.kubernetes.io/name") "vltava") (eq (get $owner "app.kubernetes.io/instance") $.Release.Name) }}
+      {{- $_ := set $created . $old.metadata.annotations }}
     {{- end }}
   {{- end }}
 {{- end }}
-{{- range uniq $created }}
+{{- range $name, $annotations := $created }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- set (include "vltava.metadata" (list $ "") | fromYaml) "name" . | toYaml | nindent 2 }}
-  annotations: {{ $values.annotations | default dict | toJson }}
+  {{- set (include "vltava.metadata" (list $ "") | fromYaml) "name" $name | toYaml | nindent 2 }}
+  annotations: {{ $annotations | default dict | toJson }}
 {{- end }}
 {{- if $readers }}
 {{- $name := printf "%s-%s-rack" .Release.Namespace (include "vltava.name" .) }}

@@ -1,5 +1,7 @@
 //! Expands the JSON payload of an outbox event into a struct, with the schema that Debezium infers.
 
+use std::cell::Cell;
+
 use connect_api::{Config, Field, Key, KeyType, Losses, Schema, Struct, Type, Value, Warnings, avro_name, json};
 
 use super::fields;
@@ -13,6 +15,8 @@ const NAMES: &str = "field.name.adjustment.mode";
 /// The objects of an array all get each other's fields, so a small payload could otherwise become a huge value.
 const MAX_FIELDS: usize = 4096;
 const MAX_VALUES: usize = 1 << 20;
+/// Each nested struct has its whole path as its name.
+const MAX_NAME_BYTES: usize = 16 << 20;
 const TOO_LARGE: &str = "it has too many fields";
 const MIXED: &str = "the items of an array have no common type";
 
@@ -34,6 +38,8 @@ pub(super) struct Expander {
     null: Option<Schema>,
     empty_array: Option<Schema>,
     is_avro: bool,
+    /// The length of all paths in the current payload.
+    name_bytes: Cell<usize>,
     schemas: Interned,
     warnings: Warnings,
 }
@@ -48,6 +54,7 @@ impl Expander {
             null: (config.text(NULLS) != "ignore").then(|| optional(Type::Bytes)),
             empty_array: (config.text(EMPTY_ARRAYS) != "ignore").then(|| optional(Type::Array(optional(Type::String)))),
             is_avro: config.text(NAMES) == "avro",
+            name_bytes: Cell::new(0),
             schemas: Interned::default(),
             warnings: config.warnings().clone(),
         })
@@ -66,6 +73,7 @@ impl Expander {
         };
         losses.for_each(|loss| self.warnings.warn(&format!("{EXPAND} ({})", loss.name()), loss));
         let mut value = parsed.map_err(|_| "it is not valid JSON")?;
+        self.name_bytes.set(0);
         let schema = self.infer(Some(name), &mut value)?.ok_or(MIXED)?;
         let (schema, mut budget) = (self.schemas.get(schema), MAX_VALUES);
         Ok((schema.clone(), self.convert(value, &schema, &mut budget)?))
@@ -107,7 +115,8 @@ impl Expander {
     }
 
     fn infer_object(&self, name: Option<&str>, entries: &mut [(Value, Value)]) -> Result<Schema> {
-        if entries.len() > MAX_FIELDS {
+        self.name_bytes.set(self.name_bytes.get() + name.map_or(0, str::len) * (entries.len() + 1));
+        if entries.len() > MAX_FIELDS || self.name_bytes.get() > MAX_NAME_BYTES {
             return Err(TOO_LARGE);
         }
         let mut members = Vec::new();

@@ -47,7 +47,7 @@ pub(crate) fn keys() -> Vec<Key> {
     ]
 }
 
-fn has_channel(config: &Config, name: &str) -> bool {
+pub(crate) fn has_channel(config: &Config, name: &str) -> bool {
     config.list(CHANNELS).iter().any(|channel| channel.eq_ignore_ascii_case(name))
 }
 

@@ -46,15 +46,19 @@ pub(crate) struct Progress {
     pub is_at_end: bool,
     /// Keys to read with the next chunk. See [`Progress::note_move`].
     pub moved: Vec<RowKey>,
+    /// How often too many such keys made the table start again.
+    pub restarts: u32,
     pub rows: u64,
     pub estimated_rows: i64,
 }
 
 impl Progress {
     /// Notes an update that changed a key and lacks a value. It may have moved an unread row out of the unread range.
-    /// Returns false if there are too many, so that the table must start again.
-    pub(crate) fn note_move(&mut self, from: Option<&RowKey>, to: RowKey) -> bool {
-        if !self.is_at_end || from.is_none_or(|from| self.moved.contains(from)) {
+    /// Returns false if there are too many, so that the table must start again. The open chunk has read the first
+    /// `covered` keys.
+    pub(crate) fn note_move(&mut self, from: Option<&RowKey>, to: RowKey, covered: usize) -> bool {
+        let may_be_unread = !self.is_at_end || from.is_none_or(|from| self.moved.contains(from));
+        if may_be_unread && !self.moved.iter().skip(covered).any(|key| *key == to) {
             self.moved.push(to);
         }
         let bytes: usize = self.moved.iter().flatten().map(String::len).sum();

@@ -31,7 +31,7 @@ pub(crate) enum Action {
 
 /// The `data` of a signal.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Request {
     data_collections: Vec<String>,
     #[serde(rename = "type")]
@@ -43,7 +43,7 @@ pub(crate) struct Request {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Condition {
     data_collection: String,
     filter: String,
@@ -58,7 +58,11 @@ impl Signal {
                 Value::String(text) => serde_json::from_str(text),
                 data => Request::deserialize(data),
             };
-            parsed.map_err(|error| Error::data(format!("the signal's data is invalid: {error}")))
+            let request = parsed.map_err(|error| Error::data(format!("the signal's data is invalid: {error}")))?;
+            match request.kind.as_ref().map(|kind| kind.to_lowercase()).as_deref() {
+                None | Some("incremental" | "blocking") => Ok(request),
+                Some(_) => Err(Error::data("the `type` in the signal's data must be `incremental` or `blocking`")),
+            }
         };
         match self.kind.trim() {
             "execute-snapshot" => request().map(Action::Execute),
@@ -74,11 +78,6 @@ impl Signal {
 impl Request {
     pub(crate) fn is_blocking(&self) -> bool {
         self.kind.as_ref().is_some_and(|kind| kind.eq_ignore_ascii_case("blocking"))
-    }
-
-    /// Whether it contains SQL.
-    pub(crate) fn has_filter(&self) -> bool {
-        self.additional_condition.is_some() || self.additional_conditions.as_ref().is_some_and(|all| !all.is_empty())
     }
 
     /// Those of `tables` that it names, or all if it names none.

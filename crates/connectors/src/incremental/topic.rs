@@ -1,8 +1,9 @@
 //! Signals from partition 0 of a Kafka topic. A record's key is the `topic.prefix` of its connector.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::{ConfigError, ConnectorContext, Error, Result, TopicPartition};
+use connect_api::{ConfigError, ConnectorContext, Error, Result, TaskHost, TopicPartition};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use vltava_client::{Consumer, ConsumerConfig};
@@ -36,14 +37,14 @@ pub(crate) fn start(context: &ConnectorContext, stored: Option<Position>) -> Opt
 }
 
 /// Reads until the receiver is dropped. A failure is a warning, because the changes must continue to flow.
-pub(crate) async fn read(context: ConnectorContext, mut position: Position, signals: mpsc::Sender<Received>) {
-    while let Err(error) = consume(&context, &mut position, &signals).await {
+pub(crate) async fn read(context: ConnectorContext, host: Arc<dyn TaskHost>, mut position: Position, signals: mpsc::Sender<Received>) {
+    while let Err(error) = consume(&context, &*host, &mut position, &signals).await {
         context.config.warnings().warn("signal.kafka.topic", error.context("cannot read signals"));
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
-async fn consume(context: &ConnectorContext, position: &mut Position, signals: &mpsc::Sender<Received>) -> Result<()> {
+async fn consume(context: &ConnectorContext, host: &dyn TaskHost, position: &mut Position, signals: &mpsc::Sender<Received>) -> Result<()> {
     let (mut consumer, partition) = (consumer(context)?, TopicPartition::new(position.topic.as_str(), 0));
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
@@ -51,7 +52,11 @@ async fn consume(context: &ConnectorContext, position: &mut Position, signals: &
     loop {
         for record in consumer.poll(POLL_TIMEOUT).await.map_err(Error::failed)? {
             position.offset = record.offset + 1;
-            if record.key.as_deref() == Some(own) && record.timestamp_ms >= position.since_ms {
+            let is_own = record.key.as_deref() == Some(own);
+            if is_own && record.timestamp_ms < position.since_ms {
+                let reason = "the signal is older than the connector's first start with this topic; send it again";
+                host.skip_at(&format_args!("{partition} at offset {}", record.offset), 1, reason);
+            } else if is_own {
                 let signal = serde_json::from_slice(record.value.as_deref().unwrap_or_default());
                 let signal = signal.map_err(|why| Error::data(format!("{partition} at offset {}: {why}", record.offset)));
                 if signals.send((signal, position.clone())).await.is_err() {

@@ -17,6 +17,7 @@ use crate::incremental::{Action, Job, Progress, RowKey, Signal};
 
 /// The stream pauses for these times until its last transactions are visible.
 const VISIBILITY_WAITS_MS: [u64; 5] = [1, 4, 15, 60, 200];
+const MAX_RESTARTS: u32 = 3;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The detail of the status that says why the next chunk cannot be read.
 const DELAY_DETAIL: &str = "incremental_snapshot_delay";
@@ -96,6 +97,7 @@ impl Backfill {
         let may_read = may_read && self.chunk.is_none() && !capture.queue().is_paused;
         let job = capture.queue().current().filter(|_| may_read && Instant::now() >= self.next_attempt).cloned();
         if let Some(job) = job {
+            capture.flush(offset).await?;
             let mut waiting = None;
             match self.read(capture, &job).await.map_err(classify) {
                 Ok(()) => {}
@@ -103,14 +105,20 @@ impl Backfill {
                 Err(error) if error.kind == ErrorKind::Retriable => {
                     (waiting, self.next_attempt) = (Some(error.message), Instant::now() + RETRY_BACKOFF);
                 }
-                Err(error) => {
-                    capture.settings.warn(&job.table, "incomplete snapshot", &error);
-                    capture.queue_mut().finish(Some(&error.message));
-                }
+                Err(error) => self.abort(capture, &error.message),
             }
             capture.host.set_detail(DELAY_DETAIL, waiting.into());
         }
         Ok(self.is_due(offset))
+    }
+
+    /// Ends the snapshot of the current table, while the stream continues.
+    fn abort(&mut self, capture: &mut Capture, reason: &str) {
+        if let Some(job) = capture.queue().current() {
+            capture.settings.warn(&job.table, "incomplete snapshot", reason);
+        }
+        capture.queue_mut().finish(Some(reason));
+        (self.reader, self.chunk) = (None, None);
     }
 
     fn is_due(&self, offset: &Offset) -> bool {
@@ -165,12 +173,18 @@ impl Backfill {
         let (from, to) = (key(old.or(new)).filter(|_| has_old_key), key(new.or(old)));
         let keys: Option<Vec<RowKey>> = [from.clone(), to.clone()].into_iter().collect();
         self.release(capture, offset, change.table, keys.as_deref()).await?;
+        let covered = self.chunk.as_ref().map_or(0, |chunk| chunk.progress.moved.len());
         if from != to
             && new.is_some_and(|cells| cells.contains(&Cell::Unchanged))
-            && !to.is_some_and(|to| capture.queue_mut().progress.note_move(from.as_ref(), to))
+            && !to.is_some_and(|to| capture.queue_mut().progress.note_move(from.as_ref(), to, covered))
         {
-            table.warn("snapshot restart", "too many key updates lacked a TOAST value; set REPLICA IDENTITY FULL");
-            (capture.queue_mut().progress, self.chunk) = (Progress::default(), None);
+            let message = "too many key updates lacked a TOAST value; set REPLICA IDENTITY FULL";
+            let restarts = capture.queue().progress.restarts + 1;
+            table.warn("snapshot restart", message);
+            (capture.queue_mut().progress, self.chunk) = (Progress { restarts, ..Progress::default() }, None);
+            if restarts > MAX_RESTARTS {
+                self.abort(capture, message);
+            }
         }
         Ok(())
     }
@@ -201,7 +215,10 @@ impl Backfill {
                 capture.flush(offset).await?;
             }
             capture.batch_bytes += bytes;
-            capture.events.row("r", &reader.table, &cells, &source)?;
+            if let Err(error) = capture.events.row("r", &reader.table, &cells, &source) {
+                self.abort(capture, &error.message);
+                break;
+            }
         }
         Ok(())
     }
@@ -211,6 +228,7 @@ impl Backfill {
 /// such as a wrong filter or a missing permission, end only this table.
 fn classify(error: Error) -> Error {
     let kind = match error.message.rsplit_once("(SQLSTATE ").and_then(|(_, code)| code.get(..5)?.split_at_checked(2)) {
+        Some(("57", "014")) => return Error::data(format!("{error}; add an index for the filter and the key")),
         None | Some(("08" | "57" | "58", _)) => error.kind,
         Some(("40" | "53", _) | ("55", "P03")) => ErrorKind::Retriable,
         Some(_) => ErrorKind::Data,

@@ -21,6 +21,9 @@ const WAL_END: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_rep
     WHEN pg_current_wal_insert_lsn() <= pg_current_wal_flush_lsn() THEN pg_current_wal_flush_lsn()
     WHEN pg_current_xact_id() IS NOT NULL THEN pg_current_wal_insert_lsn() END";
 
+/// The stream waits while a chunk is read.
+const TIMEOUTS: &str = "SET lock_timeout = '200ms'; SET statement_timeout = '60s'";
+
 /// The cells of a row, and its size in bytes.
 pub(super) type Row = (Vec<Cell>, usize);
 
@@ -50,7 +53,9 @@ pub(super) struct Reader {
 
 /// The key in whose order a job reads its table. An error of the kind `Data` says why there is none.
 pub(super) async fn order(catalog: &Catalog, table: &Listed, job: &Job) -> Result<UniqueKey> {
-    let key = match (catalog.unique_keys(table.oid).await?.into_iter().find(|key| key.is_total), &job.surrogate_key) {
+    // The stream shows the old values of the replica identity only.
+    let keys = catalog.unique_keys(table.oid).await?.into_iter().filter(|key| key.is_total);
+    let key = match (keys.min_by_key(|key| !key.is_replica_identity), &job.surrogate_key) {
         (None, Some(column)) => catalog.column_as_key(table.oid, column.trim_matches('"')).await?,
         (key, _) => key,
     };
@@ -73,8 +78,7 @@ impl Reader {
         let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
         let listed = listed.ok_or_else(|| Error::data("the table was dropped or renamed, or is no longer captured"))?;
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
-        // The stream waits while this connection does.
-        wire.query(&format!("SET lock_timeout = '200ms'; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
+        wire.query(&format!("{TIMEOUTS}; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
         let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
         let key = order(&catalog, &listed, job).await?;
         let subset = publication::subsets(&catalog, &settings).await?.remove(&listed.oid).unwrap_or_default();
@@ -111,7 +115,7 @@ impl Reader {
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let (columns, estimated_rows) = (self.key.columns.clone(), self.listed.estimated_rows);
-            *progress = Progress { columns, order, estimated_rows, maximum: self.maximum().await?, ..Progress::default() };
+            *progress = Progress { columns, order, estimated_rows, restarts: progress.restarts, maximum: self.maximum().await?, ..Progress::default() };
         }
         let (mut window, mut next) = (Window::new(), Progress { moved: Vec::new(), ..progress.clone() });
         self.read_range(&mut window, &mut next).await?;

@@ -191,9 +191,11 @@ impl<'a> Stream<'a> {
                     self.complete(lsn);
                 }
                 if let Some(slot) = prefix.strip_prefix(signals::MESSAGE_PREFIX) {
-                    let settings = &self.capture.settings;
-                    if slot == settings.slot() && settings.signal_table.is_none() && repeated.is_none() {
-                        self.backfill.signal(self.capture, signals::of_message(&content)).await?;
+                    let (settings, catalog) = (&self.capture.settings, &self.capture.catalog);
+                    if slot == settings.slot()
+                        && let Some(signal) = signals::of_message(catalog, settings, &content).await?
+                    {
+                        self.backfill.signal(self.capture, Ok(signal)).await?;
                     }
                 } else if self.capture.settings.selection.messages.allows(&prefix)? {
                     self.capture.events.message(prefix, content, &self.source);

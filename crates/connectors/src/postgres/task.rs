@@ -57,7 +57,7 @@ impl PostgresTask {
                 let (sender, signals) = mpsc::channel(1);
                 capture.queue_mut().topic = Some(position.clone());
                 capture.signals = Some(signals);
-                background.spawn(topic::read(context.connector, position, sender));
+                background.spawn(topic::read(context.connector, host.clone(), position, sender));
             }
             capture.fingerprint = Some(drift.subscribe());
             background.spawn(drift.run());

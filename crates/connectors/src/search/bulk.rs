@@ -3,8 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use connect_api::{CommittedOffset, Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
-use reqwest::Method;
+use connect_api::{Config, Error, Result, SinkRecord, TaskHost};
 use serde_json::Value;
 
 use super::document::{Operation, Version};
@@ -20,6 +19,9 @@ const MALFORMED: [&str; 7] = [
     "x_content_parse_exception",
     "mapper_exception",
 ];
+
+/// Operations that need no retry, in order. One with a version conflict has the document's version.
+type Results<'a> = Vec<(Operation<'a>, Option<i64>)>;
 
 pub(super) struct Writer {
     pub server: Server,
@@ -42,8 +44,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends a lane's operations in order. `batch` has the records of all lanes.
-    pub(super) async fn send(&self, mut lane: VecDeque<Operation<'_>>, batch: &[SinkRecord]) -> Result<()> {
+    /// Sends a lane's operations in order.
+    pub(super) async fn send<'a>(&self, mut lane: VecDeque<Operation<'a>>) -> Result<Results<'a>> {
+        let mut results = Vec::new();
         let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
         let (mut limit, mut retries) = (self.config.count("batch.size"), 0);
         while !lane.is_empty() {
@@ -52,7 +55,8 @@ impl Writer {
                 lane[count].write(&mut body);
                 count += 1;
             }
-            let response = self.server.call(Method::POST, &["_bulk"], body).await?;
+            let is_unversioned = lane.iter().take(count).any(Operation::is_unversioned);
+            let response = self.server.bulk(body, is_unversioned).await?;
             let items = match is_malformed(&response) {
                 // The server has rejected the whole request, and does not say for which document.
                 true if count > 1 => {
@@ -64,7 +68,7 @@ impl Writer {
             };
             limit = (limit * 2).min(self.config.count("batch.size"));
             let sent = lane.drain(..count).zip(items).collect();
-            let (again, cause) = self.settle(sent, batch).await?;
+            let (again, cause) = self.settle(sent, &mut results).await?;
             if again.len() < count {
                 retries = 0;
             }
@@ -73,7 +77,7 @@ impl Writer {
                 self.server.back_off(&mut retries, cause).await?;
             }
         }
-        Ok(())
+        Ok(results)
     }
 
     /// Returns the operations to repeat, and the cause if they must wait. After an operation, it repeats all later ones
@@ -81,27 +85,28 @@ impl Writer {
     async fn settle<'a>(
         &self,
         sent: Vec<(Operation<'a>, Response)>,
-        batch: &[SinkRecord],
+        results: &mut Results<'a>,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
-        let (mut again, mut repeated, mut cause, mut overwrites) = (Vec::new(), HashSet::new(), None, false);
-        for (mut operation, item) in sent {
+        let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
+        for (operation, item) in sent {
             let is_ordered_by_server = operation.action == "create" || matches!(operation.version, Version::Header(_));
             let is_absent = operation.action == "delete" && item.status == 404;
-            if item.is_success() || is_absent {
+            let has_offset = matches!(operation.version, Version::Offset | Version::Stored(_));
+            let conflict = (has_offset && item.status == 409).then(|| stored_version(&item)).flatten();
+            if item.is_success() || is_absent || conflict.is_some() {
                 if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated.contains(id)) {
+                    results.push((operation, conflict));
                     continue;
                 }
             } else if is_malformed(&item) {
                 let is_tolerated = self.config.text("behavior.on.malformed.documents") != "fail";
                 self.reject(operation.record, Error::data(item.describe()), is_tolerated).await?;
+                // An invalid record ends its own wait, but not that of an earlier one.
+                results.extend(matches!(operation.version, Version::Stored(_)).then_some((operation, None)));
                 continue;
             } else if item.status == 409 && is_ordered_by_server {
                 self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
                 continue;
-            } else if item.status == 409 && operation.version == Version::Offset {
-                // In a replay, the later records follow. After a topic was recreated or gained partitions, this record
-                // is the newer one despite its offset.
-                (operation.version, overwrites) = (Version::None, true);
             } else if item.status == 409 || item.is_retriable() {
                 cause = Some(item.describe());
             } else {
@@ -110,20 +115,12 @@ impl Writer {
             repeated.extend(operation.id.clone());
             again.push(operation);
         }
-        if overwrites {
-            // This fails if another task has taken the partitions and written those documents.
-            self.host.commit(first_offsets(batch)).await?;
-        }
         Ok((again, cause))
     }
 }
 
-fn first_offsets(batch: &[SinkRecord]) -> SinkOffsets {
-    let mut offsets = SinkOffsets::new();
-    for SinkRecord { origin, .. } in batch {
-        offsets.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
-    }
-    offsets
+fn stored_version(conflict: &Response) -> Option<i64> {
+    conflict.body["error"]["reason"].as_str()?.rsplit_once("current version [")?.1.split_once(']')?.0.parse().ok()
 }
 
 fn items(mut body: Value, count: usize) -> Result<Vec<Response>> {

@@ -13,6 +13,8 @@ pub(super) enum Version {
     None,
     /// The record's offset. It keeps a delayed request from replacing a newer document.
     Offset,
+    /// The version that the document has.
+    Stored(i64),
     Header(i64),
 }
 
@@ -23,10 +25,15 @@ pub(super) struct Operation<'a> {
     pub id: Option<String>,
     pub version: Version,
     /// The line after the action. A delete has none.
-    body: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 impl Operation<'_> {
+    /// Whether a delayed copy of it could replace a newer document.
+    pub(super) fn is_unversioned(&self) -> bool {
+        matches!((self.action, self.version), ("update" | "delete", Version::None) | (_, Version::Stored(_)))
+    }
+
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         out.extend(["{\"", self.action, "\":{\"_index\":"].into_iter().flat_map(str::bytes));
         json::write_string(out, &self.index);
@@ -37,6 +44,7 @@ impl Operation<'_> {
         let version = match self.version {
             Version::None => String::new(),
             Version::Offset => format!(r#","version":{},"version_type":"external_gte""#, self.record.origin.offset),
+            Version::Stored(version) => format!(r#","version":{version},"version_type":"external_gte""#),
             Version::Header(version) => format!(r#","version":{version},"version_type":"external""#),
         };
         out.extend(version.bytes().chain(*b"}}\n"));

@@ -4,24 +4,27 @@
 //! record ─► indices (name, mapping) ─► document (id, version, JSON) ─► bulk (retries, order) ─► server
 //! ```
 //!
-//! `put` returns when the server has acknowledged every record, so the task buffers nothing.
+//! `put` returns when the server has acknowledged every record, except those that wait in `conflicts`.
 
 mod bulk;
+mod conflicts;
 mod document;
 mod indices;
 mod keys;
 mod server;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
 
 use connect_api::{
-    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkRecord,
-    SinkTask, Task, TaskContext, async_trait,
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkOffsets, SinkRecord,
+    SinkTask, Task, TaskContext, TopicPartition, async_trait,
 };
 use futures_util::future::join_all;
 
 use bulk::Writer;
-use document::{Encoder, Operation};
+use conflicts::Conflicts;
+use document::{Encoder, Operation, Version};
 use indices::Indices;
 use server::Server;
 
@@ -53,7 +56,7 @@ impl Connector for SearchSink {
         // A configuration that another worker has stored was not validated here.
         keys::check(config).pop().map_or(Ok(()), Err)?;
         let writer = Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
-        Ok(Task::Sink(Box::new(SearchTask { indices: Indices::new(config), encoder: Encoder::new(config), writer })))
+        Ok(Task::Sink(Box::new(SearchTask { conflicts: Conflicts::default(), indices: Indices::new(config), encoder: Encoder::new(config), writer })))
     }
 }
 
@@ -61,6 +64,36 @@ struct SearchTask {
     indices: Indices,
     encoder: Encoder,
     writer: Writer,
+    conflicts: Conflicts,
+}
+
+impl SearchTask {
+    async fn send(&mut self, lanes: Vec<Vec<Operation<'_>>>) -> Result<()> {
+        let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into())).collect();
+        for results in join_all(sending).await {
+            for (operation, conflict) in results? {
+                self.conflicts.note(operation, conflict, &*self.writer.host);
+            }
+        }
+        Ok(())
+    }
+
+    async fn resolve_conflicts(&mut self, batch: &[SinkRecord]) -> Result<()> {
+        let (due, mut lane) = (self.conflicts.due(batch), Vec::new());
+        if due.is_empty() {
+            return Ok(());
+        }
+        // This fails if another task has taken the partitions and written those documents.
+        self.writer.host.commit(self.conflicts.limit(SinkOffsets::new())).await?;
+        let message = "a record replaced a document from a higher offset, as in a long replay or after a topic was \
+            recreated or gained partitions; such writes are delayed until you use a new index";
+        self.writer.config.warnings().warn("write.method (version)", message);
+        for conflict in &due {
+            let operation = self.encoder.encode(conflict.index.clone(), &conflict.record)?;
+            lane.push(Operation { version: Version::Stored(conflict.stored_version), ..operation });
+        }
+        self.send(vec![lane]).await
+    }
 }
 
 #[async_trait]
@@ -86,7 +119,20 @@ impl SinkTask for SearchTask {
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
-        let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), records)).collect();
-        join_all(sending).await.into_iter().collect()
+        self.send(lanes).await?;
+        self.resolve_conflicts(records).await
+    }
+
+    async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
+        Ok(self.conflicts.limit(consumed))
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.conflicts.close(partitions);
+        Ok(())
+    }
+
+    fn wake_after(&self) -> Option<Duration> {
+        self.conflicts.wake_after()
     }
 }

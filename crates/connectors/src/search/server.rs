@@ -15,10 +15,13 @@ const URL: &str = "connection.url";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
+/// The least timeout of a request without versions. The server still executes one that the client has given up.
+const UNVERSIONED_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) struct Server {
     config: Config,
     client: Client,
+    timeout: Duration,
     urls: Vec<Url>,
     next_url: AtomicUsize,
 }
@@ -93,11 +96,19 @@ impl Server {
         let [connect, read] = ["connection.timeout.ms", "read.timeout.ms"].map(timeout);
         let builder = http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
         let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
-        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0) })
+        Ok(Server { config: config.clone(), client, timeout: connect + read, urls, next_url: AtomicUsize::new(0) })
+    }
+
+    pub(super) async fn call(&self, method: Method, path: &[&str], body: Vec<u8>) -> Result<Response> {
+        self.request(method, path, body, false).await
+    }
+
+    pub(super) async fn bulk(&self, body: Vec<u8>, is_unversioned: bool) -> Result<Response> {
+        self.request(Method::POST, &["_bulk"], body, is_unversioned).await
     }
 
     /// Returns the first response that a retry would not change.
-    pub(super) async fn call(&self, method: Method, path: &[&str], mut body: Vec<u8>) -> Result<Response> {
+    async fn request(&self, method: Method, path: &[&str], mut body: Vec<u8>, is_unversioned: bool) -> Result<Response> {
         let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
         if is_compressed {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -112,7 +123,20 @@ impl Server {
             if is_compressed {
                 request = request.header(CONTENT_ENCODING, "gzip");
             }
-            let cause = match send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await {
+            if is_unversioned {
+                request = request.timeout(self.timeout.max(UNVERSIONED_TIMEOUT));
+            }
+            let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
+            let may_still_run = match &outcome {
+                Ok(response) => matches!(response.status, 502 | 504),
+                Err(error) => !matches!(error, http_client::Error::Request(error) if error.is_connect()),
+            };
+            if is_unversioned && may_still_run {
+                let message = "a request without versions got no result and is sent again. If the server executes the \
+                    first one late, it restores older values; reset the offsets to repair that";
+                self.config.warnings().warn("write.method (retry)", message);
+            }
+            let cause = match outcome {
                 Ok(response) if response.is_retriable() => response.describe(),
                 Ok(response) => return Ok(response),
                 Err(error) => format!("the request has failed: {error}; check `{URL}` and `read.timeout.ms`"),

@@ -63,6 +63,8 @@ async fn index_equals_the_topic(seed: u64) {
     let url = flaky_proxy(server.clone(), Random::seeded(!seed)).await;
     let method = ["insert", "upsert"][seed as usize % 2];
     let config = [("write.method", method), ("max.retries", "99"), ("retry.backoff.ms", "0"), ("max.in.flight.requests", "2")];
+    // The server forgets the version of a deleted document after this time.
+    server.call(Method::PUT, &format!("/copy-{seed}"), json!({"settings": {"gc_deletes": "1h"}})).await;
     let mut expected = BTreeMap::new();
     for first_offset in [1000, 0] {
         let (mut batch, mut invalid) = (Vec::new(), Vec::new());
@@ -86,7 +88,16 @@ async fn index_equals_the_topic(seed: u64) {
         }
         for replayed in [&batch[..], &batch[40..]] {
             let (host, mut task) = task(&url, &config).await;
-            task.put(replayed).await.unwrap();
+            let (first, rest) = replayed.split_at(10);
+            task.put(first).await.unwrap();
+            if method == "insert" && first[0].origin.offset == 1040 {
+                assert_eq!(server.documents(&topic.to_lowercase()).await, expected, "a replay went back, seed {seed}");
+            }
+            task.put(rest).await.unwrap();
+            let has_conflicts = method == "insert" && first_offset == 0;
+            assert_eq!(task.flush(BTreeMap::new()).await.unwrap().len(), usize::from(has_conflicts), "seed {seed}");
+            task.put(&[]).await.unwrap();
+            assert_eq!(host.warnings().messages().contains_key("write.method (version)"), has_conflicts);
             let mut found = rejected(&host);
             found.sort_unstable();
             invalid.retain(|offset| *offset >= replayed[0].origin.offset);

@@ -4,7 +4,7 @@ mod parse;
 
 use std::cmp::Ordering;
 
-use connect_api::{Pattern, Result, Value};
+use connect_api::{Decimal, Error, Pattern, Result, Value};
 
 pub(super) struct Path {
     /// It starts with `@`.
@@ -61,6 +61,9 @@ const OPERATORS: &[(&str, Operator)] = &[
 impl Path {
     /// The selected values. It is `None` if there are none because a field is missing.
     pub(super) fn select<'a>(&self, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
+        if matches!(root, Value::String(_) | Value::Bytes(_)) && !self.steps.is_empty() {
+            return Err(Error::data(format!("a JSONPath needs fields, but got {}; check the converter", root.type_name())));
+        }
         self.select_from(root, root)
     }
 
@@ -158,7 +161,7 @@ fn equals(left: &Value, right: &Value) -> bool {
     }
 }
 
-/// Compares two strings as text, and anything else as numbers. Integers are exact.
+/// Compares two strings as text, and anything else as numbers. The comparison is exact.
 fn compare(left: &Value, right: &Value) -> Option<Ordering> {
     if let (Some(left), Some(right)) = (left.as_str(), right.as_str()) {
         return Some(left.cmp(right));
@@ -169,8 +172,21 @@ fn compare(left: &Value, right: &Value) -> Option<Ordering> {
         Value::Bytes(_) | Value::Array(_) | Value::Map(_) | Value::Struct(_) => String::new(),
         value => value.to_string(),
     });
-    match (left.parse::<i128>(), right.parse::<i128>()) {
-        (Ok(left), Ok(right)) => Some(left.cmp(&right)),
-        _ => left.parse::<f64>().ok()?.partial_cmp(&right.parse().ok()?),
+    match left.parse::<f64>().ok()?.partial_cmp(&right.parse().ok()?)? {
+        Ordering::Equal if left != right => compare_digits(&left, &right),
+        order => Some(order),
     }
+}
+
+/// Compares numbers that round to the same float.
+fn compare_digits(left: &str, right: &str) -> Option<Ordering> {
+    let [left, right]: [Decimal; 2] = [left.parse().ok()?, right.parse().ok()?];
+    let scale = left.scale().max(right.scale());
+    let [left, right] = [left.with_scale(scale).ok()?, right.with_scale(scale).ok()?];
+    let width = left.unscaled().len().max(right.unscaled().len());
+    let [left, right] = [left.unscaled(), right.unscaled()].map(|bytes| {
+        let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
+        (!is_negative, [&vec![if is_negative { 0xff } else { 0 }; width - bytes.len()][..], &bytes[..]].concat())
+    });
+    Some(left.cmp(&right))
 }

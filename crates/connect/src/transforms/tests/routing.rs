@@ -72,6 +72,9 @@ fn expanded_payload_keeps_its_values_or_the_task_warns() {
         expanded += usize::from(is_same);
     }
     assert!(expanded > 100, "{expanded}");
+    let wide = serde_json::Value::from_iter((0..4000).map(|number| (number.to_string(), json!({}))));
+    let event = outbox("c", &json!({("k".repeat(10_000)): wide}).to_string());
+    assert!(apply("EventRouter table.expand.json.payload=true", event).value.value.as_str().is_some());
 }
 
 #[test]
@@ -108,6 +111,7 @@ fn filter_evaluates_json_paths() {
         ("$[?(@.absent && @.absent == 1)]", Some(false)),
         ("$[?(@.absent == 1 || @.n == 1.5)]", Some(true)),
         ("$[?(@.absent != 1)]", None),
+        ("$[?(@.id == 9007199254740993.00 && @.id < 9007199254740993.01 && -1 > -1.00000000000000000001)]", Some(true)),
         ("$.z", None),
         ("l[*].x", Some(true)),
     ];
@@ -120,6 +124,7 @@ fn filter_evaluates_json_paths() {
         assert_eq!(filter(invalid, record(None, value)), None);
     }
     assert_eq!(filter("$[?(@.at.city == 'Brno')]", record(Some(user()), USER)), Some(Some(true)));
+    assert_eq!(filter("$[?(@.id)]", record(None, r#""text""#)), Some(None));
     let spec = "Filter$Key filter.condition=$.a filter.type=exclude missing.or.null.behavior=exclude";
     assert_eq!(try_apply(spec, record(None, value)), Ok(None));
 }

@@ -8,21 +8,22 @@ use vltava_connectors::snapshot_outcome;
 
 use super::*;
 
-const CONFIG: [(&str, &str); 5] = [
+const CONFIG: [(&str, &str); 6] = [
+    ("signal.data.collection", "public.signals"),
     ("snapshot.mode", "no_data"),
     ("table.include.list", r"public\.t.*"),
     ("skipped.operations", "none"),
     ("incremental.snapshot.chunk.size", "5"),
     ("max.batch.size", "3"),
 ];
-const TABLES: &str = "CREATE TABLE signals (id text PRIMARY KEY, type text, data text);
+const TABLES: &str = "CREATE TABLE signals (id text, type text, data text, n serial PRIMARY KEY);
     CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 60)";
 
 impl Fixture {
-    async fn signal(&self, id: &str, action: &str, data: serde_json::Value) -> Result<()> {
+    fn signal(&self, id: &'static str, action: &'static str, data: serde_json::Value) -> impl Future<Output = Result<()>> + use<> {
         let config = Config::parse(&connector().description().keys, &self.config.iter().cloned().collect()).unwrap();
         let context = ConnectorContext::new("test", config, self.host.clone());
-        connector().signal(&context, id, &format!("{action}-snapshot"), &data).await
+        async move { connector().signal(&context, id, &format!("{action}-snapshot"), &data).await }
     }
 
     fn outcome(&self, id: &str) -> Option<Result<u64>> {
@@ -71,7 +72,7 @@ async fn copy_equals_the_source(seed: u64) {
     let below = |end: u64| random.next_u64() % end;
     let key = ["int PRIMARY KEY", "text COLLATE \"und-x-icu\" PRIMARY KEY", "numeric, PRIMARY KEY (day, id)"];
     let create = format!(
-        "CREATE TABLE t (v int DEFAULT 0, large text, day date DEFAULT '2024-02-29', id {});
+        "{TABLES}; DROP TABLE t; CREATE TABLE t (v int DEFAULT 0, large text, day date DEFAULT '2024-02-29', id {});
          ALTER TABLE t ALTER large SET STORAGE EXTERNAL; CREATE SEQUENCE fresh START 1000;
          INSERT INTO t (id, large) SELECT g, repeat(md5(g::text), 70) FROM generate_series(1, 80) g",
         key[seed as usize % key.len()]
@@ -133,7 +134,6 @@ async fn row_precedes_a_change_that_its_chunk_did_not_see() {
     let gate = "ALTER TABLE t ADD v int DEFAULT 0; SELECT pg_advisory_lock(1); CREATE FUNCTION gate() RETURNS bool
         SET lock_timeout = 0 LANGUAGE sql AS 'SELECT true FROM pg_advisory_xact_lock_shared(1)'";
     let Some(mut fixture) = Fixture::new(&format!("{TABLES}; {gate}"), &CONFIG).await else { return };
-    fixture.set(&[("signal.data.collection", "public.signals")]);
     fixture.stream().await;
     let data = json!({"data-collections": ["public.t"], "additional-condition": "id < 5 AND gate()"});
     fixture.signal("s", "execute", data).await.unwrap();
@@ -154,9 +154,10 @@ async fn row_precedes_a_change_that_its_chunk_did_not_see() {
 #[tokio::test]
 async fn invalid_signal_is_reported_and_the_stream_continues() {
     let keyless = "CREATE TABLE t2 AS SELECT g AS n, least(g, 5) AS same, nullif(g, 2) AS gap FROM generate_series(1, 6) g;
-        ALTER TABLE t2 REPLICA IDENTITY FULL; CREATE TABLE t3 (id int PRIMARY KEY)";
+        ALTER TABLE t2 REPLICA IDENTITY FULL; CREATE TABLE t3 (id int PRIMARY KEY);
+        CREATE TABLE t4 (id int PRIMARY KEY, n numeric(5, 2)); INSERT INTO t4 VALUES (1, 'NaN')";
     let Some(mut fixture) = Fixture::new(&format!("{TABLES}; {keyless}"), &CONFIG).await else { return };
-    fixture.set(&[("signal.data.collection", "public.signals"), ("publication.autocreate.mode", "filtered")]);
+    fixture.set(&[("event.converting.failure.handling.mode", "fail"), ("publication.autocreate.mode", "filtered")]);
     fixture.stream().await;
     let by = |column: &str| json!({"data-collections": ["public.t2"], "surrogate-key": column});
     let filtered = |filter: &str| {
@@ -165,6 +166,9 @@ async fn invalid_signal_is_reported_and_the_stream_continues() {
     };
     let cases = [
         (json!(7), Err("invalid")),
+        (json!({"data-collection": "public.t"}), Err("`data-collections`")),
+        (json!({"type": "full"}), Err("`incremental`")),
+        (table("public.t4"), Err("does not fit")),
         (table("t"), Err("matches no captured table")),
         (table("public.t2"), Err("surrogate-key")),
         (by("same"), Err("two rows")),
@@ -187,8 +191,6 @@ async fn invalid_signal_is_reported_and_the_stream_continues() {
 async fn snapshot_pauses_across_a_restart_and_stops() {
     let Some(mut fixture) = Fixture::new(TABLES, &CONFIG).await else { return };
     fixture.stream().await;
-    let with_sql = json!({"data-collections": ["public.t"], "additional-condition": "true"});
-    assert!(fixture.signal("x", "execute", with_sql).await.unwrap_err().message.contains("signal.data.collection"));
     for action in ["resume", "stop"] {
         fixture.signal(action, "execute", table("public.t")).await.unwrap();
         let mut rows = fixture.take(6).await.len();
@@ -199,6 +201,32 @@ async fn snapshot_pauses_across_a_restart_and_stops() {
         assert_eq!(fixture.host.stored().details["incremental_snapshot"]["state"], "paused");
         fixture.signal("a", action, json!({})).await.unwrap();
         assert_eq!(fixture.finish(action).await.ok().map(|rest| rows + rest), (action == "resume").then_some(60));
+    }
+}
+
+#[tokio::test]
+async fn only_the_connector_can_signal_by_message() {
+    let Some(mut fixture) = Fixture::new(TABLES, &CONFIG[1..]).await else { return };
+    fixture.stream().await;
+    let (slot, other) = (&fixture.db.name, json!({"id": "x", "type": "execute-snapshot", "data": table("public.t")}));
+    fixture.db.execute(&format!("SELECT pg_logical_emit_message(true, 'vltava.signal.{slot}', '{other}')")).await;
+    let sending = fixture.signal("s", "execute", table("public.t"));
+    assert_eq!(tokio::join!(sending, fixture.finish("s")), (Ok(()), Ok(60)));
+    assert_eq!(fixture.outcome("x"), None);
+}
+
+#[tokio::test]
+async fn table_starts_again_only_for_many_key_updates() {
+    let large = "ALTER TABLE t ADD n serial UNIQUE, ADD large text, ALTER large SET STORAGE EXTERNAL;
+        ALTER TABLE t REPLICA IDENTITY USING INDEX t_n_key; UPDATE t SET large = repeat('x', 2200)";
+    let Some(mut fixture) = Fixture::new(&format!("{TABLES}; {large}"), &CONFIG).await else { return };
+    fixture.stream().await;
+    for (change, restarts) in [("n = n", false), ("n = n + 100", true)] {
+        fixture.signal(change, "execute", table("public.t")).await.unwrap();
+        fixture.take(1).await;
+        fixture.db.execute(&format!("UPDATE t SET {change};").repeat(5)).await;
+        assert!(fixture.finish(change).await.unwrap() >= 357);
+        assert_eq!(fixture.host.warnings().messages().contains_key("public.t (snapshot restart)"), restarts);
     }
 }
 
