@@ -27,6 +27,7 @@ class SignOnTest(BrowserTest):
         cls.enterClassContext(cls.provider)
         cls.node = Node(folder, {
             "sasl.enabled.mechanisms": "OAUTHBEARER",
+            "sasl.oauthbearer.clock.skew.seconds": 0,
             "sasl.oauthbearer.jwks.endpoint.url": f"{issuer}/jwks",
             "sasl.oauthbearer.expected.issuer": issuer,
             "sasl.oauthbearer.expected.audience": "kafka",
@@ -97,3 +98,4 @@ class SignOnTest(BrowserTest):
         wait_for("two renewals", lambda: self.provider.log.read_text().count("granted refresh_token") > 1)
         self.follow("Topics")
         expect(self.page.locator("form.account")).to_contain_text("brief")
+        self.see("No topics yet")

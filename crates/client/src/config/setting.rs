@@ -19,10 +19,31 @@ impl Setting for String {
 }
 
 /// A text that is not shown: a password, a private key.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+#[derive(Clone)]
+pub struct Secret(String, std::sync::Arc<std::sync::Mutex<Option<String>>>);
+
+impl PartialEq for Secret {
+    fn eq(&self, other: &Secret) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Secret {}
 
 impl Secret {
+    /// Replaces a `sasl.oauthbearer.token`, also in all its clones. Running clients use the new token the next time that
+    /// they authenticate. It has no effect on other keys.
+    pub fn renew_token(&self, token: &Secret) {
+        let token = token.token();
+        if let Ok(mut renewed) = self.1.lock() {
+            *renewed = Some(token);
+        }
+    }
+
+    pub(crate) fn token(&self) -> String {
+        self.1.lock().ok().and_then(|renewed| renewed.clone()).unwrap_or_else(|| self.0.clone())
+    }
+
     /// The text.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
@@ -37,13 +58,13 @@ impl fmt::Debug for Secret {
 
 impl From<String> for Secret {
     fn from(text: String) -> Secret {
-        Secret(text)
+        Secret(text, Default::default())
     }
 }
 
 impl From<&str> for Secret {
     fn from(text: &str) -> Secret {
-        Secret(text.to_owned())
+        text.to_owned().into()
     }
 }
 

@@ -20,7 +20,7 @@ impl Login {
             }
             (Credential::Password { user, password, .. }, _) => (plain_token(user, password), Expected::Nothing),
             (Credential::Token(token), _) => {
-                let first = bearer_token(token.reveal(), &BTreeMap::new());
+                let first = bearer_token(&token.token(), &BTreeMap::new());
                 (first.map_err(|error| ConnectFailure::Authentication(error.to_string()))?, Expected::Acceptance)
             }
             (Credential::Bearer { tokens, extensions }, _) => {

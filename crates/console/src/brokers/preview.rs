@@ -19,12 +19,36 @@ use crate::topics::only;
 
 /// The fields that select a plan. The first three are those of the goal, besides the factor.
 const FIELDS: [&str; 6] = ["goal", "broker", "topic", "factor", "exclude", "ignore_racks"];
-const MAX_PREVIEWS: usize = 16;
+const MAX_PREVIEWS: usize = 32;
+const MAX_PREVIEWS_PER_USER: usize = 8;
+const OUTDATED: &str = "The preview is out of date, and nothing was changed. Review this one.";
 const DEFAULT_THROTTLE_MIB: u32 = 50;
 
 /// The node's recent previews. Only the page that has shown one has its random id.
 #[derive(Default)]
-struct Previews(Mutex<VecDeque<(String, Goal, Vec<Move>)>>);
+struct Previews(Mutex<VecDeque<Preview>>);
+
+#[derive(Clone)]
+struct Preview {
+    id: String,
+    user: Option<String>,
+    goal: Goal,
+    moves: Vec<Move>,
+    /// The run that was in progress.
+    run: Option<[u8; 8]>,
+}
+
+/// One request at a time reads the cluster and plans.
+#[derive(Default)]
+struct Planning(tokio::sync::Mutex<()>);
+
+type Planned = (Snapshot, Vec<Move>, Vec<health::finding::Finding>);
+
+async fn make_plan(goal: &Goal, snapshot: Snapshot, form: &mut Form) -> Result<Planned, Error> {
+    let (goal, placement) = (goal.clone(), placement(&snapshot, form));
+    let planned = tokio::task::spawn_blocking(move || goal.plan(&snapshot, &placement).map(|(moves, findings)| (snapshot, moves, findings)));
+    planned.await.map_err(|error| Error::unavailable(format!("The planner failed: {error}")))?
+}
 
 #[derive(Serialize, Template)]
 #[template(path = "brokers/plan.html")]
@@ -61,11 +85,10 @@ struct Row {
 }
 
 impl Page {
-    fn new(context: &Context, goal: Goal, snapshot: &Snapshot, mut form: Form) -> Result<Page, Error> {
-        let (moves, findings) = goal.plan(snapshot, &placement(snapshot, &mut form))?;
-        let (resumed, mut listing) = (in_progress(snapshot), Listing::new(context, ""));
+    fn new(context: &Context, goal: Goal, (snapshot, moves, findings): Planned, form: Form) -> Page {
+        let (resumed, mut listing) = (in_progress(&snapshot), Listing::new(context, ""));
         listing.link = FIELDS.iter().fold(Link::to("move-replicas"), |link, field| link.with(field, form.get(field)));
-        let loads = loads(snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
+        let loads = loads(&snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
             broker,
             replicas: both.map(|it| it.replicas),
             leaders: both.map(|it| it.leaders),
@@ -93,10 +116,14 @@ impl Page {
         if page.can_start() {
             let previews = context.shared::<Previews>();
             let mut previews = previews.0.lock();
-            previews.push_front((page.plan.clone(), goal, moves));
+            let (user, run) = (context.user().map(str::to_owned), context.shared::<Runs>().active());
+            if let Some(oldest) = (0..previews.len()).filter(|index| previews[*index].user == user).nth(MAX_PREVIEWS_PER_USER - 1) {
+                previews.remove(oldest);
+            }
+            previews.push_front(Preview { id: page.plan.clone(), user, goal, moves, run });
             previews.truncate(MAX_PREVIEWS);
         }
-        Ok(page)
+        page
     }
 
     fn can_start(&self) -> bool {
@@ -113,9 +140,12 @@ fn placement(snapshot: &Snapshot, form: &mut Form) -> Placement {
     Placement { exclude: ids.unwrap_or_default(), ignore_racks: form.is_checked("ignore_racks") }
 }
 
-async fn preview(context: &Context, goal: Goal, form: Form) -> Outcome {
+async fn preview(context: &Context, goal: Goal, mut form: Form) -> Outcome {
+    let planning = context.shared::<Planning>();
+    let _turn = planning.0.lock().await;
     let snapshot = Snapshot::read_layout(&context.admin(), goal.topic(), STYLE).await?;
-    let page = Page::new(context, goal, &snapshot, form)?;
+    let planned = make_plan(&goal, snapshot, &mut form).await?;
+    let page = Page::new(context, goal, planned, form);
     if page.form.is_valid() { context.page(&page.title, &page) } else { context.rejected(&page.title, &page) }
 }
 
@@ -127,26 +157,32 @@ pub(super) async fn start(context: Context) -> Outcome {
     check_permission(&context).await?;
     let (mut form, runs) = (context.form(), context.shared::<Runs>());
     let (goal, rate) = (Goal::read(&form)?, form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20));
-    let previewed = context.shared::<Previews>().0.lock().iter().find(|it| it.0 == form.get("plan") && it.1 == goal).cloned();
+    let active = runs.active();
+    let previewed = context.shared::<Previews>().0.lock().iter().find(|it| it.id == form.get("plan") && it.goal == goal && (active.is_none() || it.run == active)).cloned();
     if previewed.is_none() {
-        form.fail("The preview has expired, and nothing was changed. Review this one.");
+        form.fail(OUTDATED);
     }
     if let Some(topic) = goal.topic() {
         form.confirm(topic);
     }
-    let Some((.., mut moves)) = previewed.filter(|_| form.is_valid()) else { return preview(&context, goal, form).await };
+    let Some(Preview { mut moves, .. }) = previewed.filter(|_| form.is_valid()) else { return preview(&context, goal, form).await };
     if goal == Goal::Cancel {
         runs.interrupt().await;
     }
     let parts = Parts { disks: true, broker_configs: true, reassignments: true };
     let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
-    let (current, mut findings) = goal.plan(&snapshot, &placement(&snapshot, &mut form))?;
+    let (snapshot, current, mut findings) = make_plan(&goal, snapshot, &mut form).await?;
+    let shown = targets(&[], &moves);
     match goal {
+        // A run of this node starts new moves all the time, and the preview has said that it stops.
+        Goal::Cancel if active.is_none() && !current.iter().all(|it| shown.contains_key(&it.key)) => form.fail(OUTDATED),
         Goal::Cancel => moves = current,
         _ => findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict())),
     }
     if let Some(it) = findings.iter().find(|it| it.severity == health::finding::Severity::Error) {
         form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));
+    }
+    if !form.is_valid() {
         return preview(&context, goal, form).await;
     }
     runs.start(&context, Job { goal, snapshot, moves, rate })?;

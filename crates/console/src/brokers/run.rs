@@ -40,6 +40,8 @@ pub(crate) struct Status {
     /// The cause of a failure, or the latest warning.
     pub(crate) problem: Option<String>,
     #[serde(skip)]
+    id: [u8; 8],
+    #[serde(skip)]
     stop: CancellationToken,
 }
 
@@ -55,6 +57,11 @@ impl Runs {
         Some(self.status.lock().clone()).filter(|status| !status.state.is_empty())
     }
 
+    /// Identifies the run in progress.
+    pub(super) fn active(&self) -> Option<[u8; 8]> {
+        self.status().filter(|status| status.state == "running").map(|status| status.id)
+    }
+
     /// Returns when no further move starts. The controller continues those that have started.
     pub(super) async fn interrupt(&self) {
         self.status.lock().stop.cancel();
@@ -66,7 +73,7 @@ impl Runs {
         let running = self.running.clone().try_lock_owned().map_err(busy)?;
         let (runs, client, stop) = (self.clone(), context.client_config(), context.stopped());
         let (title, user) = (job.goal.title(), context.user().map(str::to_owned));
-        *self.status.lock() = Status { title, user, state: "running", stop: stop.clone(), ..Status::default() };
+        *self.status.lock() = Status { id: runtime::random_bytes(), title, user, state: "running", stop: stop.clone(), ..Status::default() };
         let work = async move || {
             let result = match Admin::new(AdminConfig::new(client)) {
                 Ok(admin) => stop.run_until_cancelled(job.execute(&admin, &runs)).await,
@@ -81,7 +88,7 @@ impl Runs {
                     "failed"
                 }
             };
-            tracing::info!(plan = ?status.title, state = status.state, problem = ?status.problem, "a plan of the console has ended");
+            tracing::info!(user = ?status.user, plan = ?status.title, state = status.state, problem = ?status.problem, "a plan of the console has ended");
             drop(running);
         };
         crate::records::start_thread("console-plan", Box::new(move || work().boxed_local())).map_err(|error| {

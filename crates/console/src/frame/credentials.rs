@@ -36,18 +36,19 @@ pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
 }
 
 /// The principal that the brokers derive from a token. Apache Kafka does not report it.
-pub(super) async fn principal(client: &ClientConfig) -> Option<String> {
-    let admin = Admin::new(AdminConfig::new(client.clone())).ok()?.within(BROKER_TIMEOUT);
+pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, Error> {
+    let admin = Admin::new(AdminConfig::new(client.clone()))?.within(BROKER_TIMEOUT);
     let mut request = DescribeActivityRequest::default();
     request.unknown_tags.push(PRINCIPAL, Default::default());
-    for node in admin.nodes().await.ok()? {
-        if let Some(Ok(response)) = admin.describe_activity(&[node.id], &request).await.remove(&node.id)
-            && let Some(principal) = activity_tags::text(&response.unknown_tags, PRINCIPAL)
-        {
-            return Some(principal.to_owned());
+    let mut failure = None;
+    for node in admin.nodes().await? {
+        match crate::topics::only(admin.describe_activity(&[node.id], &request).await) {
+            Ok(response) if let Some(name) = activity_tags::text(&response.unknown_tags, PRINCIPAL) => return Ok(Some(name.to_owned())),
+            Err(error) if error.code() != Some(types::ErrorCode::UnsupportedVersion) => failure = Some(error),
+            _ => {}
         }
     }
-    None
+    failure.map_or(Ok(None), |error| Err(Error::unavailable(format!("No broker has reported the principal: {error}"))))
 }
 
 pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {

@@ -67,7 +67,7 @@ pub(super) fn failed(visit: &Visit, error: Error) -> Outcome {
     if visit.shared.config.oidc.is_none() {
         return Err(error);
     }
-    let mut form = Form::default();
+    let mut form = Form::default().or("next", super::oidc::destination(visit));
     form.fail(error.message);
     render(visit, error.status, form)
 }
@@ -128,7 +128,7 @@ pub(super) async fn verify(mut user: User) -> Result<Option<User>, Error> {
         return Ok(None);
     }
     if user.principal.is_none()
-        && let Some(principal) = principal(&user.client).await
+        && let Some(principal) = principal(&user.client).await?
     {
         user.name = principal.strip_prefix("User:").unwrap_or(&principal).to_owned();
         user.principal = Some(principal);

@@ -191,9 +191,6 @@ async fn dispatch(
         Login::None => visit.shared.sessions.anonymous(&config.client)?,
         _ => session.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, ""))?,
     };
-    if kind == RouteKind::Change && config.is_read_only {
-        return Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed."));
-    }
     let names = RawPathParams::from_request_parts(&mut parts, &()).await;
     let names = names.map_err(|_| Error::invalid("A name in the address is not valid UTF-8."))?;
     let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
@@ -209,7 +206,10 @@ async fn dispatch(
         return handler(context).await;
     }
     let entry = audit::Entry::new(visit, context.principal().or(context.user()).unwrap_or_default(), &context.form());
-    let outcome = handler(context).await;
+    let outcome = match config.is_read_only {
+        true => Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed.")),
+        false => handler(context).await,
+    };
     entry.finish(&outcome);
     outcome
 }

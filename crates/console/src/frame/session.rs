@@ -40,7 +40,7 @@ pub(super) struct Session {
     pub(super) client: ClientConfig,
     pub(super) admin: Admin,
     pub(super) registry: OnceLock<Result<formats::client::Client, formats::Error>>,
-    pub(super) state: State,
+    pub(super) state: Arc<State>,
     pub(super) ended: CancellationToken,
     last_used: Mutex<Duration>,
 }
@@ -142,7 +142,7 @@ impl Sessions {
             admin: Admin::new(AdminConfig::new(client.clone()))?,
             client,
             registry: OnceLock::new(),
-            state: State::default(),
+            state: Arc::default(),
             ended: self.closed.child_token(),
             last_used: Mutex::new(self.clock.monotonic()),
         }))
@@ -159,15 +159,16 @@ impl Session {
     /// The same session with a new token. `None` if the token has another principal.
     fn renewed(&self, user: User) -> Option<Session> {
         self.user.as_ref().filter(|name| **name == user.name && self.principal == user.principal)?;
+        // Scans and plans in progress have clones of the token.
+        self.client.sasl_token.as_ref()?.renew_token(user.client.sasl_token.as_ref()?);
         Some(Session {
             user: Some(user.name),
             principal: user.principal,
             credentials: Some(user.credentials),
-            admin: Admin::new(AdminConfig::new(user.client.clone())).ok()?,
-            client: user.client,
+            admin: self.admin.clone(),
+            client: self.client.clone(),
             registry: OnceLock::new(),
-            // The state can hold clients with the old token.
-            state: State::default(),
+            state: self.state.clone(),
             ended: self.ended.clone(),
             last_used: Mutex::new(*self.last_used.lock()),
         })

@@ -27,6 +27,8 @@ pub(super) struct Position {
     pub(super) start: Option<i64>,
     pub(super) end: Option<i64>,
     pub(super) lag: Option<i64>,
+    /// Whether the lag includes transaction markers or other gaps that were not counted.
+    pub(super) is_upper_bound: bool,
     pub(super) lag_ms: Option<i64>,
     #[serde(skip)]
     is_interpolated: bool,
@@ -57,6 +59,7 @@ pub(super) struct Lag {
     pub(super) records: Option<i64>,
     /// Whether the end of a partition is unknown, so that the sum is too low.
     pub(super) is_partial: bool,
+    pub(super) is_upper_bound: bool,
     /// The maximum.
     pub(super) ms: Option<i64>,
     /// Whether a timestamp is interpolated or unknown.
@@ -70,6 +73,7 @@ impl Lag {
         Lag {
             records: committed().filter_map(|position| position.lag).reduce(i64::saturating_add),
             is_partial: committed().any(|position| position.lag.is_none()),
+            is_upper_bound: committed().any(|position| position.is_upper_bound),
             // The partitions without lag say nothing about those whose timestamps are unknown.
             ms: committed().filter_map(|position| position.lag_ms).max().filter(|ms| *ms > 0 || !is_estimate),
             is_estimate,
@@ -77,7 +81,13 @@ impl Lag {
     }
 
     pub(super) fn records_text(&self) -> String {
-        format!("{}{}", if self.is_partial && self.records.is_some() { "≥ " } else { "" }, fmt::count(self.records))
+        let sign = match (self.is_partial && self.records.is_some(), self.is_upper_bound) {
+            (true, true) => "≈ ",
+            (true, false) => "≥ ",
+            (false, true) => "≤ ",
+            (false, false) => "",
+        };
+        format!("{sign}{}", fmt::count(self.records))
     }
 
     pub(super) fn time_text(&self) -> String {

@@ -10,8 +10,9 @@ use vltava_client::{Admin, FetchedRecords, IsolationLevel, TopicPartition};
 
 use super::lag::Positions;
 
-/// A larger lag is not examined.
+/// Of a larger lag, only the last offsets are examined. They show whether the topic has transactions.
 const MAX_LAG: i64 = 10_000;
+const SAMPLED_OFFSETS: i64 = 100;
 const MAX_PARTITIONS: usize = 10_000;
 /// Each round fetches once from each partition.
 const MAX_ROUNDS: usize = 4;
@@ -26,6 +27,8 @@ const MAX_HEADERS: i32 = 1000;
 #[derive(Default)]
 struct Search {
     committed: BTreeSet<i64>,
+    /// Every offset from here to `position` has been seen.
+    seen_from: i64,
     position: i64,
     end: i64,
     gaps: Vec<Range<i64>>,
@@ -44,7 +47,9 @@ impl Search {
     fn read(&mut self, offset: i64, mut records: FetchedRecords, mut budget: usize) {
         records.limit_decompression(MAX_BATCH_BYTES);
         records.limit_headers(MAX_HEADERS);
-        self.position = offset;
+        if offset != self.position {
+            (self.seen_from, self.position) = (offset, offset);
+        }
         for record in records.by_ref() {
             let Some(record) = record.ok().filter(|_| budget > 0) else { return };
             budget = budget.saturating_sub(crate::records::size(&record));
@@ -65,9 +70,10 @@ impl Search {
 pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     let mut searches: BTreeMap<TopicPartition, Search> = BTreeMap::new();
     for (partition, position) in groups.iter().flatten() {
-        if let (Some(1..=MAX_LAG), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
+        if let (Some(lag @ 1..), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
             let search = searches.entry(partition.clone()).or_insert_with(|| Search { end, ..Search::default() });
-            search.committed.insert(committed.max(position.start.unwrap_or(0)));
+            let first = if lag > MAX_LAG { end - SAMPLED_OFFSETS } else { committed };
+            search.committed.insert(first.max(position.start.unwrap_or(0)));
         }
     }
     for round in 0..MAX_ROUNDS {
@@ -79,7 +85,7 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             let Some(search) = searches.get_mut(&partition) else { continue };
             match fetched.remove(&partition) {
                 Some(Ok(records)) => search.read(offset, records, MAX_EXPANSION * bytes),
-                _ => search.position = search.end,
+                _ => (search.seen_from, search.position) = (search.end, search.end),
             }
         }
     }
@@ -91,5 +97,7 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
             // The lag of a share group already lacks the offsets that it has finished.
             records => position.lag = position.lag.map(|lag| lag.min(records)),
         }
+        let is_complete = search.seen_from <= committed && search.position >= search.end;
+        position.is_upper_bound = !search.gaps.is_empty() && !is_complete && position.lag > Some(0);
     }
 }

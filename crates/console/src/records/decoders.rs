@@ -27,6 +27,8 @@ pub(super) enum Choice {
     Automatic,
     /// No decoding.
     Plain,
+    /// The reader has decoded and masked it.
+    Masked,
     Scalar(&'static str, fn(&[u8]) -> Option<String>),
     Binary(&'static str, Syntax),
     Protobuf(Codec),
@@ -37,6 +39,7 @@ impl Choice {
     pub(super) fn decode(&self, bytes: &[u8], out: &mut Vec<u8>) -> Option<Result<Origin, String>> {
         Some(match self {
             Choice::Automatic | Choice::Plain => return None,
+            Choice::Masked => super::masking::decode(bytes, out),
             Choice::Scalar(name, read) => {
                 let text = read(bytes).ok_or_else(|| format!("these {} bytes are no {name}", bytes.len()));
                 text.map(|text| out.extend(text.as_bytes())).map(|()| Origin::Text(name))

@@ -55,8 +55,10 @@ async fn with_schema(context: &Context, bytes: &[u8], part: &str, form: &mut For
     let mut json = Vec::new();
     payload.codec.decode_json_within(payload.bytes, MAX_RECORD_BYTES, &mut json).ok()?;
     let json = String::from_utf8(json).ok()?;
-    let (encoded, mut losses) = Losses::of(|| payload.codec.encode_json(&json, &mut Vec::new()));
-    encoded.ok().filter(|()| losses.next().is_none())?;
+    let mut again = Vec::new();
+    let (encoded, mut losses) = Losses::of(|| payload.codec.encode_json(&json, &mut again));
+    // Compaction and partitioners compare the bytes of keys.
+    encoded.ok().filter(|()| losses.next().is_none() && (part != "key" || again == payload.bytes))?;
     form.set(&format!("{part}_schema_id"), number);
     form.set(&format!("{part}_message"), payload.codec.message().map_or("", |message| message.full_name()));
     Some(if row::can_indent(&json) { formats::text::indent_json(&json) } else { json })

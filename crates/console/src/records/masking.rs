@@ -12,10 +12,12 @@ use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
 use vltava_client::ConsumerRecord;
 use vltava_http::{ConfigError, Properties};
 
-use super::decode::{Decoding, MAX_JSON_BYTES};
+use super::decode::{Decoding, MAX_JSON_BYTES, Origin};
 use crate::frame::config::{invalid, list};
 
 const MASK: &str = "[hidden]";
+/// The mask of a payload that the registry could not decode. The cause can quote the data, so it is not shown.
+const UNDECODED_MASK: &str = "[hidden] (not decoded)";
 const SETTINGS: [&str; 4] = ["topics", "fields", "principals", "exempt.principals"];
 /// The members that hold Protobuf fields which the schema does not name.
 const UNNAMED: [&str; 2] = ["@unknown", "@trailing"];
@@ -81,7 +83,7 @@ impl Rule {
         };
         let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
         let mut is_topic = |item: &str| item != ".*" && stem(item).chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-        let mut is_principal = |item: &str| item.starts_with("User:") && !stem(item).contains(['*', ';']);
+        let mut is_principal = |item: &str| item.rfind("User:") == Some(0) && !stem(item).contains(['*', ';']);
         let (mut mask, principals) = (Mask::default(), "principals such as User:alice or User:support-*, separated by commas");
         items("fields", "key, value, a path such as value.card.number, or header.NAME", &mut |field| mask.add(field))?;
         Ok(Rule {
@@ -97,9 +99,9 @@ fn matches(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
 }
 
-/// `card_number` and `cardNumber` are the same field, as in Protobuf.
+/// `card_number` and `cardNumber` are the same field, as in Protobuf. Its extensions have brackets.
 fn normalized(name: &str) -> impl Iterator<Item = char> {
-    name.chars().filter(|it| !matches!(it, '_' | '-')).flat_map(char::to_lowercase)
+    name.chars().filter(|it| !matches!(it, '_' | '-' | '[' | ']')).flat_map(char::to_lowercase)
 }
 
 impl Mask {
@@ -108,7 +110,8 @@ impl Mask {
         let field = field.replace("[*]", "");
         let steps: Vec<&str> = field.split('.').collect();
         match steps[..] {
-            _ if steps.iter().any(|step| step.is_empty() || step.contains(['[', '*', ';'])) => return false,
+            _ if field.split_whitespace().skip(1).any(|it| matches!(it.split('.').next(), Some("key" | "value" | "header"))) => return false,
+            _ if steps.iter().any(|step| step.is_empty() || step.contains(['[', '*', ';', '"', '\''])) => return false,
             ["header", _, ..] => self.headers.push(steps[1..].join(".")),
             [part @ ("key" | "value"), ..] => {
                 self.paths[usize::from(part == "value")].push(steps[1..].iter().map(|it| normalized(it).collect()).collect());
@@ -128,7 +131,8 @@ impl Mask {
         let (decoded, mut has_changed) = (decoding.decode(record, self.parts()).await, false);
         for ((part, decoded), paths) in [&mut record.key, &mut record.value].into_iter().zip(decoded).zip(&self.paths) {
             let Some(bytes) = decoded.or(part.as_deref()).filter(|_| !paths.is_empty()) else { continue };
-            let masked = Some(mask_json(bytes, paths).map_or(MASK.into(), Bytes::from));
+            let whole = if let Some(Err(_)) = decoded.outcome { UNDECODED_MASK } else { MASK };
+            let masked = Some(mask_json(bytes, paths).map_or(whole.into(), Bytes::from));
             has_changed |= masked != *part;
             *part = masked;
         }
@@ -138,6 +142,16 @@ impl Mask {
             }
         }
         has_changed
+    }
+}
+
+/// The decoder of what [`Mask::apply`] has left.
+pub(super) fn decode(masked: &[u8], out: &mut Vec<u8>) -> Result<Origin, String> {
+    out.extend(masked.iter().filter(|byte| !matches!(byte, b'\n' | b'\r')));
+    match str::from_utf8(masked) {
+        Ok(UNDECODED_MASK) => Err("its schema is not available or does not fit, so all of it is masked".to_owned()),
+        Ok(MASK) => Ok(Origin::Text("masked")),
+        _ => Ok(Origin::Json("masked")),
     }
 }
 
@@ -159,7 +173,7 @@ fn is_container(text: &str) -> bool {
 /// The positions of the values to hide, or `None` for invalid JSON. `is_embedded` is set for JSON inside a string.
 fn find(text: &str, paths: &[&[String]], is_embedded: bool) -> Option<Vec<Range<usize>>> {
     let mut search = Search { scanner: Scanner::new(text, Syntax::Strict, MAX_DEPTH), is_embedded, found: Vec::new() };
-    search.value(paths)?;
+    search.value(paths, false)?;
     search.scanner.finish().ok().map(|()| search.found)
 }
 
@@ -171,16 +185,17 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// `paths` are the steps that are left. Other members may lie between them, such as envelopes and Avro's unions.
-    fn value(&mut self, paths: &[&[String]]) -> Option<()> {
+    /// `is_opaque` hides a string, because it may be an encoded form of the fields below.
+    fn value(&mut self, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let (first, start) = (self.scanner.peek()?, self.scanner.position());
         let is_hidden = match first {
             _ if paths.iter().any(|path| path.is_empty()) => self.scanner.skip().map(|_| true).ok()?,
-            b'{' => return self.items(b'}', paths),
-            b'[' => return self.items(b']', paths),
+            b'{' => return self.items(b'}', paths, is_opaque),
+            b'[' => return self.items(b']', paths, is_opaque),
             b'"' => {
                 let text = self.scanner.string().ok()?;
                 let has_fields = text.trim_start().starts_with(['{', '[', '"']) && text.contains('{');
-                has_fields && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
+                is_opaque || has_fields && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
             }
             _ => self.scanner.skip().map(|_| false).ok()?,
         };
@@ -188,14 +203,19 @@ impl Search<'_> {
         (self.found.len() <= MAX_HIDDEN_FIELDS).then_some(())
     }
 
-    fn items(&mut self, close: u8, paths: &[&[String]]) -> Option<()> {
+    fn items(&mut self, close: u8, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let mut has_more = self.scanner.open(close).ok()?;
+        let mut is_any = false;
         while has_more {
             if close == b']' {
-                self.value(paths)?;
+                self.value(paths, is_opaque)?;
             } else {
                 let name = self.scanner.name().ok()?;
-                self.value(&Vec::from_iter(paths.iter().map(|path| below(path, &name))))?;
+                let rest = Vec::from_iter(paths.iter().map(|path| below(path, &name)));
+                // Protobuf's `Any` of an unknown type, and the branches of an Avro union.
+                is_any |= normalized(&name).eq("typeurl".chars());
+                let is_packed = (is_any && name == "value") || (is_opaque && matches!(&*name, "string" | "bytes"));
+                self.value(&rest, is_packed || rest.iter().zip(paths).any(|(rest, path)| rest.len() < path.len()))?;
             }
             has_more = self.scanner.more(close).ok()?;
         }
@@ -226,7 +246,7 @@ mod tests {
         let chosen = rules(("principals", "User:a*")).unwrap();
         let cases = [("payments", Some("User:al")), ("payments", Some("User:bo")), ("payments", None), ("orders", None)];
         assert_eq!(cases.map(|(topic, principal)| chosen.mask(topic, principal).is_some()), [true, false, true, false]);
-        for wrong in [("field", "value"), ("fields", "card"), ("fields", "value.a[0]"), ("topics", ""), ("topics", ".*"), ("principals", "al")] {
+        for wrong in [("field", "value"), ("fields", "card"), ("fields", "value.a[0]"), ("topics", ""), ("topics", ".*"), ("principals", "al"), ("principals", "User:a User:b"), ("fields", "value.a value.b"), ("fields", "value.\"a\"")] {
             assert!(rules(wrong).is_err(), "{wrong:?}");
         }
     }
@@ -234,6 +254,9 @@ mod tests {
     #[test]
     fn no_generated_wrapping_or_truncation_reveals_a_field() {
         let [_, paths] = rules(("principals", "")).unwrap().mask("pay", None).unwrap().paths;
+        for json in [r#"{"card":["4711"]}"#, r#"{"card":{"bytes":"4711"}}"#, r#"{"a":{"type_url":"t","value":"4711"}}"#] {
+            assert_eq!(mask_json(json.as_bytes(), &paths).unwrap(), json.replace("4711", MASK));
+        }
         let random = runtime::Random::seeded(8);
         let pick = |count: usize| random.next_u64() as usize % count;
         let wrap = |json: String| {
@@ -245,7 +268,7 @@ mod tests {
             })
         };
         for _ in 0..500 {
-            let name = ["pin_code", "pinCode", r"\u0070in_code", "@unknown"][pick(4)];
+            let name = ["pin_code", "pinCode", r"\u0070in_code", "@unknown", "[shop.pin_code]"][pick(5)];
             let card = wrap(format!(r#"{{"{name}":{}}}"#, wrap("4711".to_owned())));
             let json = format!(r#"{{"total":0.10,"x":{}}}"#, wrap(format!(r#"{{"card":{card}}}"#)));
             let masked = mask_json(json.as_bytes(), &paths).unwrap();

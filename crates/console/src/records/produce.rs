@@ -112,6 +112,11 @@ async fn process(context: Context, sends: bool) -> Outcome {
     let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
     let (key, value) = (key.as_deref(), value.as_deref());
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
+    // The page sends the warnings that it has shown.
+    if sends && !warnings.is_empty() && form.fields().any(|(field, shown)| field == "warned" && shown != warnings) {
+        form.fail(format!("Nothing was sent.{warnings} Produce again to accept this."));
+    }
+    form.set("warned", if form.is_valid() || form.error("").is_some() { &warnings } else { "" });
     if sends && let Some(redirect) = send(&context, &mut form, record, &warnings).await? {
         return Ok(redirect);
     }

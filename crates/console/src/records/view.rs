@@ -27,8 +27,7 @@ impl View {
         let topic = context.name("topic");
         let mask = context.config().masking.mask(topic, context.principal());
         let choices = [0, 1].map(|part| match mask.as_ref().is_some_and(|mask| mask.parts()[part]) {
-            // The reader has decoded it.
-            true => Choice::Plain,
+            true => Choice::Masked,
             false => read_choice(context, form, DECODER_FIELDS[part]),
         });
         Arc::new(View {

@@ -62,8 +62,10 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
 
     cluster.kill(3).await;
     eventually("a fenced broker", async || browser.json("/brokers/3").await["node"]["state"] == "Down").await;
+    let outdated = preview(&browser, "goal=cancel").await;
     let stuck = admin.move_partitions([(types::TopicPartition::new("t", 0), vec![1, 3])]).await;
     assert!(stuck.values().all(Result::is_ok), "{stuck:?}");
+    assert!(start(&browser, "goal=cancel", &outdated).await.text.contains("out of date"));
     assert_eq!(run(&browser, "goal=cancel").await, 1);
     assert!(browser.html("/records/t").await.contains("kept"));
 }

@@ -164,6 +164,9 @@ async fn no_view_search_or_decoder_reveals_a_masked_field() {
         let path = format!("/records/t/export?{query}");
         assert_eq!([admin.html(&path).await, alice.html(&path).await].map(|it| it.lines().count()), expected, "{query}");
     }
+    assert_eq!(contents(&alice, "t").await[1][1], json!({"pin": "[hidden]", "owner": "Ada"}));
+    registry.stop().await;
+    assert!(alice.json("/records/t?value=Ada").await["warnings"][0].as_str().unwrap().contains("all of it is masked"));
     assert_eq!(alice.get("/records/t/0/0/edit").await.status, 400);
     assert_eq!(alice.post("/records/t/0/1/resend", &[("topic", "t")]).await.status, 400);
 }

@@ -88,6 +88,8 @@ async fn produce_form_warns_of_changed_values() {
     for (number, expected) in [("0.5", [false, false]), ("0.123456789012", [true, false]), ("null", [false, true])] {
         let value = format!(r#"{{"n":{number}}}"#);
         let page = browser.submit("/records/orders/produce", &[("value_encoding", "schema"), ("value", &value)]).await;
+        let unwarned = [("value_encoding", "schema"), ("value", &value), ("warned", "")];
+        assert_eq!(browser.post("/records/orders/produce", &unwarned).await.status == 422, expected.contains(&true));
         let warnings = ["in the value, a number was rounded", "in the value, a null was written"];
         assert_eq!(warnings.map(|warning| page.contains(warning)), expected, "{number}");
     }

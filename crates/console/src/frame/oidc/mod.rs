@@ -108,10 +108,18 @@ pub(super) async fn finish(visit: &Visit) -> Outcome {
     Ok(response)
 }
 
+/// The page that the user wanted to see before the sign-on.
+pub(super) fn destination(visit: &Visit) -> String {
+    cookie(visit).filter(|_| visit.query("next").is_empty()).map_or_else(|| visit.query("next").to_owned(), |it| it.next)
+}
+
+fn cookie(visit: &Visit) -> Option<Pending> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(visit.cookie(SIGN_ON_COOKIE)?).ok()?).ok()
+}
+
 /// The sign-on that this browser has started, if the request is the provider's successful response to it.
 fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
-    let cookie = visit.cookie(SIGN_ON_COOKIE).and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()).unwrap_or_default();
-    let pending = serde_json::from_slice::<Pending>(&cookie).ok().filter(|it| it.state == visit.query("state"));
+    let pending = cookie(visit).filter(|it| it.state == visit.query("state"));
     match (pending.filter(|_| ["", &settings.issuer].contains(&visit.query("iss"))), visit.query("error")) {
         (None, _) => Err(Error::forbidden("This browser did not start this sign-on at this address. Try again.")),
         (Some(pending), "") => Ok(pending),

@@ -110,6 +110,10 @@ impl<'c> AsyncHttpClient<'c> for Provider {
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
             let mut received = self.http.execute(request.try_into()?).await?;
+            // An outage is no rejection, whatever its body says.
+            if matches!(received.status().as_u16(), 429 | 500..) {
+                received.error_for_status_ref()?;
+            }
             let mut response = HttpResponse::new(http_client::read_body(&mut received, MAX_RESPONSE_BYTES).await?);
             *response.status_mut() = received.status();
             *response.headers_mut() = received.headers().clone();
