@@ -82,7 +82,8 @@ def check(work: Path, values: str, admin: list[str]) -> None:
                     (201, PORTS["connect"], "/connectors", connector),
                     (200, PORTS["registry"], f"/subjects/{address}/versions", {"schema": '"int"'}),
                 ):
-                    wait_until(path, partial(responds, status, address, port, path, body, login="alice:secret"), seconds=60)
+                    write = partial(responds, status, address, port, path, body, login="alice:secret")
+                    wait_until(path, write, seconds=60)
                     expect(responds(401, address, port, path), f"{path} needs no login")
     except Failed:
         print(*(log.read_text()[-4000:] for log in work.glob("workers.log")))

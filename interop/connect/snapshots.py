@@ -60,7 +60,8 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
         node = stack.enter_context(Node(folder, NODE_SETTINGS, "snapshots-node"))
         # The gate holds the chunks in the middle of the table, but not the search for its largest key.
         postgres.sql(f"""{SCHEMA} DELETE FROM accounts WHERE id > {ROWS}; SELECT setval('accounts_id_seq', {ROWS});
-                         ALTER POLICY gate ON accounts USING (id > 1200 OR pass_gate(id)); SELECT setval('gate', 200)""")
+                         ALTER POLICY gate ON accounts USING (id > 1200 OR pass_gate(id));
+                         SELECT setval('gate', 200)""")
         once, least = copies = [Copy(stack, folder, node, name) for name in ("once", "least")]
         for copy in copies:
             copy.worker.create("source", postgres.connector(copy.name) | {

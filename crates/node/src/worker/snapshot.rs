@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
     /// The tables with their schemas, or regular expressions for them.
     #[arg(value_name = "TABLE", required_unless_present = "control")]
     tables: Vec<String>,
-    /// Read only the rows that meet this SQL condition. The connector needs a signal table for it.
+    /// Read only the rows that meet this SQL condition.
     #[arg(long, value_name = "SQL", conflicts_with = "control")]
     filter: Option<String>,
     /// The unique column by which to read a table that has no key.

@@ -13,7 +13,7 @@ use super::supervisor;
 
 /// The node gets a home without optional modules and plug-ins, which saves most of its start. It does not run as root.
 const START: &str = r#"
-home=$(dirname "$(find "$1" -maxdepth 4 -type d -name modules -path "$1/*opensearch*" | head -1)")
+home=$1/libexec/opensearch
 mkdir config logs modules plugins bin && ln -s "$home/lib" lib && cp -r "$home/modules/transport-netty4" modules
 printf 'appender.out.type=Console\nappender.out.name=out\nrootLogger.level=warn\nrootLogger.appenderRef.out.ref=out\n' \
   >config/log4j2.properties
@@ -21,11 +21,10 @@ user=
 if [ "$(id -u)" = 0 ]; then chown -Rh nobody . && user="setpriv --reuid=nobody --clear-groups"; fi
 $user "$1/bin/java" -Xmx256m -Xmn96m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData \
   -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote -Dlog4j2.disable.jmx=true -Djava.io.tmpdir="$PWD" \
-  -Dopensearch.path.home="$PWD" -Dopensearch.path.conf="$PWD/config" -cp "$home/lib/*:$home/agent/opensearch-agent-bootstrap-$4.jar" \
+  -Dopensearch.path.home="$PWD" -Dopensearch.path.conf="$PWD/config" -cp "$home/lib/*:$home/agent/*" \
   org.opensearch.bootstrap.OpenSearch -Ediscovery.type=single-node -Enetwork.host=127.0.0.1 -Ehttp.port="$2" \
   -Etransport.port="$3" -Ecluster.routing.allocation.disk.threshold_enabled=false >log 2>&1 &
 "#;
-const VERSION: &str = "3.5.0";
 
 #[derive(Clone)]
 pub struct OpenSearch {
@@ -78,5 +77,5 @@ fn start() -> Option<(u16, Child)> {
     let prefixes = [Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"), PathBuf::from("/opt/vltava-test")];
     let prefix = prefixes.into_iter().map(|it| it.join("opensearch")).find(|it| it.join("bin/java").exists())?;
     let (port, transport) = (testkit::free_port(), testkit::free_port());
-    Some((port, supervisor::start(START, &[prefix.to_str()?, &port.to_string(), &transport.to_string(), VERSION])))
+    Some((port, supervisor::start(START, &[prefix.to_str()?, &port.to_string(), &transport.to_string()])))
 }
