@@ -116,7 +116,7 @@ fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
 fn put(member: &Member<'_>, shape: &Shape<'_>) -> String {
     let field = member.field;
     // What is said to people may repeat what they sent: an answer must not fail for its length.
-    let value = match field.name.ends_with("ErrorMessage") {
+    let value = match field.name.ends_with("ErrorMessage") && field.is_option() {
         true => format!("g::words(&self.{})", member.name),
         false => format!("self.{}", member.name),
     };
