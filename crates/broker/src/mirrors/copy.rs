@@ -156,7 +156,7 @@ impl Assigned {
     }
 
     pub(super) fn note(&self, stop: &Stop) {
-        let (mut progress, (Stop::Retry(error) | Stop::Fail(error))) = (self.progress.lock(), stop);
+        let (mut progress, Stop::Retry(error) | Stop::Fail(error)) = (self.progress.lock(), stop);
         if !progress.has_failed {
             (progress.error, progress.has_failed) = (error.clone(), matches!(stop, Stop::Fail(_)));
         }

@@ -95,7 +95,7 @@ impl MirrorSettings {
             text(key).parse::<i64>().ok().filter(|it| range.contains(it)).ok_or_else(|| wrong(key, &expected))
         };
         // Only a configuration with TLS or SASL reads its files when it is parsed.
-        check_locations(&client_config(name, stored, Some(("security.protocol", "PLAINTEXT")))?.0, allowed)?;
+        check_locations(&client_config(name, stored, Some(("security.protocol", "PLAINTEXT")))?.0, stored, allowed)?;
         let (client, warnings) = client_config(name, stored, None)?;
         Ok(MirrorSettings {
             client,
@@ -139,7 +139,7 @@ fn client_config(name: &str, stored: &Configs, last: Option<(&str, &str)>) -> Re
 }
 
 /// A request must not make the broker read a file or call a URL that its operator has not listed (CVE-2025-27817).
-fn check_locations(client: &ClientConfig, allowed: &[String]) -> Result<()> {
+fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
     let mut used = vec![
         ("ssl.truststore.location", client.ssl_truststore_location.clone()),
         ("ssl.keystore.location", client.ssl_keystore_location.clone()),
@@ -147,7 +147,7 @@ fn check_locations(client: &ClientConfig, allowed: &[String]) -> Result<()> {
         ("ssl.key.location", client.ssl_key_location.clone()),
         ("sasl.oauthbearer.token.endpoint.url", client.sasl_token_endpoint.clone()),
     ];
-    let modules = client.sasl_jaas_config.iter().flat_map(|text| LoginModule::parse(text.reveal()).unwrap_or_default());
+    let modules = stored.get("sasl.jaas.config").into_iter().flat_map(|text| LoginModule::parse(text.trim()).unwrap_or_default());
     let files = modules.flat_map(|module| module.options).filter(|(name, _)| name.ends_with(".location"));
     used.extend(files.map(|(_, path)| ("a location in sasl.jaas.config", Some(path))));
     match used.iter().find(|(_, value)| value.as_ref().is_some_and(|value| !allowed.contains(value))) {
