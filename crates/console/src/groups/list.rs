@@ -111,7 +111,7 @@ async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
 
 /// One page of the groups with the largest lag, their positions, and the number of groups that match the search.
 async fn furthest_behind(context: &Context, search: &str) -> Result<(Vec<Summary>, Vec<Positions>, usize), Error> {
-    let mut found = summaries::page(context, search, None, MAX_SORTED_GROUPS).await?;
+    let found = summaries::page(context, search, None, MAX_SORTED_GROUPS).await?;
     if found.total > MAX_SORTED_GROUPS {
         let limit = fmt::count(MAX_SORTED_GROUPS);
         context.missing(format!("Only the first {limit} groups are sorted by lag. Narrow the search to see others."));
