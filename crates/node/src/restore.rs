@@ -103,7 +103,7 @@ impl Restore {
             report.line(format!("formatted for cluster {cluster_id}; start the node with vltava.store.url={}", store.url()));
             report.set("cluster_id", cluster_id);
         } else if restored.has_loss() && !self.accept_loss {
-            let remedy = "records are missing, and nothing was changed; put the objects back, or add --accept-loss";
+            let remedy = "records are missing, so the node was not formatted; put the objects back, or add --accept-loss";
             report.refuse("bucket", store.url(), remedy);
         }
         Ok(report.print(self.json)?)
@@ -120,10 +120,13 @@ fn describe(restored: &Restored) -> Report {
         let gaps: Vec<Value> = it.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
         partitions.push(json!({ "topic": it.topic, "partition": it.partition, "kind": it.kind, "start": start, "end": end, "gaps": gaps }));
     }
-    report.table(&table, "the backup has no topics");
+    if !table.is_empty() {
+        report.table(&table, "");
+        report.line(counted(restored.group_offsets, "group offset"));
+    }
     let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
-    let (at, offsets) = (time::format(restored.metadata_ms), counted(restored.group_offsets, "group offset"));
-    report.line(format!("metadata of {at}, {offsets}, replicas on brokers {}", list(&brokers)));
+    let at = time::format(restored.metadata_ms);
+    report.line(format!("metadata of {at}, replicas on brokers {}", list(&brokers)));
     if restored.partitions.iter().any(|it| it.kind == "classic") {
         report.line("classic topics have no records in the bucket, so they return empty");
     }

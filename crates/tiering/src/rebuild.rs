@@ -37,6 +37,8 @@ pub struct Piece {
 pub struct Plan {
     /// From the log start offset to the log end offset.
     pub offsets: Range<Offset>,
+    /// Offsets before the first segment that no leader has reported as deleted. They have expired since, or are lost.
+    pub unaccounted: Range<Offset>,
     /// The index of the segment that `pieces` follow.
     pub last_segment: Option<usize>,
     /// The rest of the log, in order.
@@ -79,7 +81,8 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     let end = pieces.last().map_or(tail.0, |it| it.offsets.end);
     gaps.extend((end < committed).then_some(end..committed));
     let highest_epoch = segments.iter().map(|it| it.last_epoch).fold(epoch, Ord::max);
-    Plan { offsets: start..end, last_segment, pieces, committed: committed.clamp(tail.0, end), gaps, highest_epoch }
+    let unaccounted = if last_segment.is_some() { log_start..start } else { 0..0 };
+    Plan { offsets: start..end, unaccounted, last_segment, pieces, committed: committed.clamp(tail.0, end), gaps, highest_epoch }
 }
 
 /// Where the segments up to `last` start. Retention may have deleted the oldest ones since `log_start` was reported.

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::Settings;
 use observe::Counter;
 use runtime::{Budget, Permit};
 use store::{ErrorKind, Store, StoreError};
@@ -42,8 +41,8 @@ pub(super) fn referral(fetched: &fetch_response::Partition) -> Option<Referral> 
 }
 
 impl Downloads {
-    pub(crate) fn new(store: Store, settings: &Settings) -> Downloads {
-        let budget = Budget::new(settings.get_long("vltava.store.buffer.bytes") as usize / 4);
+    pub(crate) fn new(store: Store, memory_bytes: usize) -> Downloads {
+        let budget = Budget::new(memory_bytes);
         Downloads { store, budget, bytes: Counter::default(), failures: Counter::default() }
     }
 

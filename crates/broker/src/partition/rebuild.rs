@@ -50,7 +50,7 @@ impl Partition {
     ) -> Result<usize, AppendError> {
         let mut open = self.log.active_producers()?;
         // The markers of a mirrored topic come from its source.
-        open.retain(|it| self.check_not_mirrored().is_ok() && it.transaction_start.is_some() && is_orphaned(it));
+        open.retain(|it| self.check_not_mirrored(false).is_ok() && it.transaction_start.is_some() && is_orphaned(it));
         open.sort_by_key(|it| it.transaction_start);
         self.as_follower(epoch, || {
             self.checkpoint_truncation()?;

@@ -94,7 +94,7 @@ impl Wal {
         Wal {
             store: remote.store.clone(),
             logs: remote.logs.clone(),
-            downloads: Arc::new(Downloads::new(remote.store.clone(), &remote.logs.settings)),
+            downloads: Arc::new(Downloads::new(remote.store.clone(), remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4)),
             rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),

@@ -3,7 +3,7 @@
 //! ```text
 //!  <incarnation>/wal/<broker>/<broker epoch>-<sequence>   a WAL object
 //!  <incarnation>/metadata/<offset>                        a KRaft snapshot; 0 is the one that a restore has made
-//!  <incarnation>/offsets/<partition>/<leader epoch>       record batches with the offsets of one group coordinator
+//!  <incarnation>/offsets/<partition>/<leader epoch>       a record batch with the offsets of one group coordinator
 //!  marks/<incarnation>-<broker>                           log start and tiered offsets
 //!  keep/<topic id>/<partition>/<leader epoch>             empty; WAL objects of earlier epochs are not deleted
 //! ```
@@ -14,9 +14,10 @@ use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use groups::GroupRecord;
 use store::{ErrorKind, Store, StoreError};
-use tiering::wal::{Directory, Key, Marks, ObjectId, WalError, decode_marks};
+use tiering::wal::{Directory, Key, Marks, ObjectId, Reference, WalError, decode_marks};
 use types::{LeaderEpoch, TimestampMs};
 
+use crate::fetchers::Downloads;
 use crate::tasks;
 
 pub(super) const MARKS: &str = "vltava/marks";
@@ -28,7 +29,6 @@ pub(super) const READ_ATTEMPTS: u32 = 6;
 /// The first read of a directory takes this many bytes, which hold about 400 sections.
 const TAIL_BYTES: u64 = 32 << 10;
 const MAX_DIRECTORY_BYTES: usize = 4 << 20;
-const OFFSETS_PER_BATCH: usize = 100;
 
 pub(super) fn metadata(incarnation: u64) -> String {
     format!("vltava/{incarnation}/metadata")
@@ -128,6 +128,10 @@ async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Di
     }
 }
 
+pub(super) async fn read_section(downloads: &Downloads, reference: Reference) -> Result<Bytes, StoreError> {
+    retried(|| async { downloads.sections(&[reference]).await.0.remove(0) }).await
+}
+
 /// Reads the directories of these objects at once.
 pub(super) async fn read_directories(store: &Store, objects: &[(ObjectId, u64)]) -> Vec<Result<Directory, StoreError>> {
     let reads: Vec<_> = objects.iter().map(|&(id, size)| retried(move || read_directory(store, id, size))).collect();
@@ -149,18 +153,14 @@ pub(super) async fn read_all_marks(store: &Store) -> Result<Marks, StoreError> {
     Ok(all)
 }
 
-/// Batches of `__consumer_offsets` from offset 0 on.
+/// The first batch of a partition of `__consumer_offsets`. It is one batch, so that a crash leaves all offsets or none.
 pub(super) fn encode_offsets(records: &[GroupRecord], epoch: LeaderEpoch, now_ms: TimestampMs) -> Result<Bytes, String> {
-    let mut out = Vec::new();
-    for (index, some) in records.chunks(OFFSETS_PER_BATCH).enumerate() {
-        let mut builder = BatchBuilder::new((index * OFFSETS_PER_BATCH) as i64).leader_epoch(epoch);
-        for record in some {
-            let (key, value) = record.to_bytes().map_err(|error| error.to_string())?.unwrap_or_default();
-            builder.append(now_ms, Some(&key), value.as_deref(), &[]);
-        }
-        out.extend_from_slice(&builder.build().map_err(|error| error.to_string())?);
+    let mut builder = BatchBuilder::new(0).leader_epoch(epoch);
+    for record in records {
+        let (key, value) = record.to_bytes().map_err(|error| error.to_string())?.unwrap_or_default();
+        builder.append(now_ms, Some(&key), value.as_deref(), &[]);
     }
-    Ok(out.into())
+    if records.is_empty() { Ok(Bytes::new()) } else { builder.build().map_err(|error| error.to_string()) }
 }
 
 fn decode_offsets(bytes: &Bytes) -> Result<Vec<GroupRecord>, Box<dyn std::error::Error + Send + Sync>> {

@@ -7,23 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use config::Settings;
+use config::{Settings, TopicOptions};
 use groups::GroupRecord;
-use metadata::ClusterImage;
+use metadata::{ClusterImage, ConfigResource};
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::Key;
-use tiering::{Owner, PartitionId};
+use tiering::{Lineage, Owner, PartitionId};
 use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
 
 use super::objects::{self, MAX_BACKUP_BYTES};
 use super::survey::survey;
 use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
+use crate::fetchers::Downloads;
 use crate::format::{Format, FormatError, directories};
 use crate::kraft::checkpoint::Checkpoint;
+use crate::live_config::set_for;
 use crate::remote::CATALOG_TOPIC;
 use crate::tasks;
 
@@ -32,6 +34,7 @@ const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2
 /// Added to the leader epochs, for the elections that the backup has missed and clients have seen.
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
 const SURVEY_BYTES: usize = 256 << 20;
+const DOWNLOAD_BYTES: usize = 128 << 20;
 
 /// How a node is restored.
 #[derive(Clone, Default)]
@@ -53,13 +56,13 @@ pub struct Restore {
 pub struct Restored {
     /// When the metadata was uploaded.
     pub metadata_ms: TimestampMs,
-    /// The partitions of all but the internal topics.
+    /// The partitions of all but the internal topics. Only the first node of a restore reads them.
     pub partitions: Vec<RestoredPartition>,
     /// The number of committed group offsets.
     pub group_offsets: usize,
     /// The brokers that hold replicas in the new cluster.
     pub brokers: BTreeSet<NodeId>,
-    /// Objects that are corrupt, or missing from a segment.
+    /// What is corrupt or missing, beside the gaps.
     pub unreadable: Vec<String>,
     /// The node's directories were formatted.
     pub is_formatted: bool,
@@ -115,7 +118,12 @@ pub enum RestoreError {
 /// The backup of the cluster that owned the bucket last.
 struct Backup {
     incarnation: u64,
+    /// A later incarnation that has no metadata can still have records.
+    latest_incarnation: u64,
+    metadata_offset: Offset,
     image: ClusterImage,
+    /// Partitions that have records in the bucket and are newer than the image.
+    unknown: BTreeSet<Key>,
     /// The log end offset and the highest leader epoch of each tiered partition.
     ends: BTreeMap<Key, (Offset, LeaderEpoch)>,
     /// By partition of `__consumer_offsets`.
@@ -146,13 +154,20 @@ impl Restore {
         if !self.dry_run && (incarnation == 0 || objects::newest(store, &directory).await?.is_some_and(|it| it != initial)) {
             return Err(RestoreError::UsedClusterId(cluster_id.clone()));
         }
-        let mut backup = Backup::read(store, owner.incarnation, now_ms).await?;
-        let is_prepared = backup.incarnation == incarnation;
-        if self.dry_run || backup.report.has_loss() && !self.accept_loss && !is_prepared {
+        let previous = format!("vltava/{}", owner.incarnation);
+        let (listed, mut backup) = (store.list(&previous).await?, Backup::open(store, owner.incarnation).await?);
+        let is_prepared = backup.incarnation == incarnation && !self.dry_run;
+        if !is_prepared {
+            backup.read(store, now_ms).await?;
+        }
+        if self.dry_run || backup.report.has_loss() && !self.accept_loss {
             backup.report.brokers = brokers_in(&self.initial_records(&backup));
             return Ok((backup.report, None));
         }
         if !is_prepared {
+            // A node that is only formatted with the new id must not pass for the restored cluster.
+            let lineage = Lineage::new(None, backup.image.topics().map(|it| (it.name.as_str(), it.id)));
+            store.put(&Lineage::name(incarnation), lineage.encode()).await?;
             store.put(Owner::NAME, Owner::new(cluster_id, incarnation).encode()).await?;
             tasks::sleep(TAKEOVER_WAIT).await;
             let current = read_owner(store).await?.cluster_id;
@@ -160,7 +175,17 @@ impl Restore {
                 return Err(RestoreError::Overtaken(current));
             }
             // The old cluster may have run until now.
-            backup = Backup::read(store, incarnation - 1, now_ms).await?;
+            let relisted = store.list(&previous).await?;
+            if !relisted.iter().map(|it| &it.name).eq(listed.iter().map(|it| &it.name)) {
+                backup = Backup::open(store, incarnation - 1).await?;
+                backup.read(store, now_ms).await?;
+                if backup.report.has_loss() && !self.accept_loss {
+                    return Ok((backup.report, None));
+                }
+            }
+            for key in &backup.unknown {
+                store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
+            }
             for (number, records) in &backup.offsets {
                 let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
                 store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
@@ -212,6 +237,12 @@ impl Restore {
     }
 }
 
+fn has_retention(image: &ClusterImage, topic: &str) -> bool {
+    let defaults = set_for(image, &ConfigResource::cluster());
+    let options = TopicOptions::resolve(&set_for(image, &ConfigResource::topic(topic)), |key| defaults.get(key).cloned());
+    options.cleanup_policy.delete && options.retention_ms.max(options.retention_bytes) >= 0
+}
+
 fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
     let replicas = records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
     replicas.flatten().copied().collect()
@@ -225,27 +256,32 @@ async fn read_owner(store: &Store) -> Result<Owner, RestoreError> {
 }
 
 impl Backup {
-    /// Reads the newest backup up to this incarnation. A restore that was interrupted has left none.
-    async fn read(store: &Store, mut incarnation: u64, now_ms: TimestampMs) -> Result<Backup, RestoreError> {
-        let checkpoint = loop {
+    /// Reads the newest metadata up to this incarnation. A restore that was interrupted has left none.
+    async fn open(store: &Store, latest_incarnation: u64) -> Result<Backup, RestoreError> {
+        let mut incarnation = latest_incarnation;
+        let (checkpoint, metadata_offset) = loop {
             if let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? {
-                break objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await?;
+                let offset = name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
+                break (objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await?, offset);
             }
             incarnation = incarnation.checked_sub(1).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
         };
         let mut image = ClusterImage::new();
         checkpoint.records.iter().try_for_each(|it| image.apply(it)).map_err(|it| RestoreError::Invalid(it.to_string()))?;
         let report = Restored { metadata_ms: checkpoint.last_contained_ms, ..Restored::default() };
-        let mut backup = Backup { incarnation, image, ends: BTreeMap::new(), offsets: BTreeMap::new(), report };
-        backup.read_partitions(store).await?;
-        let coordinators = backup.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
+        Ok(Backup { incarnation, latest_incarnation, metadata_offset, image, unknown: BTreeSet::new(), ends: BTreeMap::new(), offsets: BTreeMap::new(), report })
+    }
+
+    async fn read(&mut self, store: &Store, now_ms: TimestampMs) -> Result<(), StoreError> {
+        self.read_partitions(store).await?;
+        let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
         for number in 0..coordinators {
-            let mut records = objects::read_offsets(store, incarnation, number).await?;
-            records.retain_mut(|it| backup.adjust(it, now_ms));
-            backup.report.group_offsets += records.len();
-            backup.offsets.extend((!records.is_empty()).then_some((number, records)));
+            let mut records = objects::read_offsets(store, self.incarnation, number).await?;
+            records.retain_mut(|it| self.adjust(it, now_ms));
+            self.report.group_offsets += records.len();
+            self.offsets.extend((!records.is_empty()).then_some((number, records)));
         }
-        Ok(backup)
+        Ok(())
     }
 
     async fn read_partitions(&mut self, store: &Store) -> Result<(), StoreError> {
@@ -259,16 +295,27 @@ impl Backup {
                 }
             }
         }
-        while self.ends.len() < tiered.len() {
-            let found = survey(store, self.incarnation, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+        let (downloads, latest) = (Downloads::new(store.clone(), DOWNLOAD_BYTES), self.latest_incarnation);
+        loop {
+            let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+            found.verify(&downloads).await?;
+            found.last_seen.retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
+            self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
             for inventory in found.partitions {
-                let (plan, id) = (inventory.plan(), inventory.id);
+                let (mut plan, id) = (inventory.plan(), inventory.id);
+                if !plan.unaccounted.is_empty() && !has_retention(&self.image, &id.topic) {
+                    plan.gaps.insert(0, plan.unaccounted.clone());
+                }
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
                 report.partitions.push(RestoredPartition { topic: id.topic.to_string(), partition: id.partition, kind, offsets: plan.offsets, gaps: plan.gaps });
             }
+            if self.ends.len() == tiered.len() {
+                break;
+            }
         }
+        report.unreadable.extend(self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")));
         report.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         report.unreadable.sort_unstable();
         report.unreadable.dedup();

@@ -64,7 +64,7 @@ impl Wal {
             let is_dropped = (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key);
             let is_kept = kept.iter().any(|(key, epoch)| *key == it.key && it.leader_epoch < *epoch);
             let next = it.next - Offset::from(canary::planted("sweeps-untiered-records"));
-            !is_dropped && (is_kept || !marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, next)))
+            is_kept || !(is_dropped || marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, next)))
         };
         remembered.retain(|id, it| is_needed(id, it) && listed.binary_search_by_key(id, |it| it.0).is_ok());
         listed.retain(|(id, _)| !remembered.contains_key(id));

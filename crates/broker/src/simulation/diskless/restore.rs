@@ -11,7 +11,7 @@ use super::replication::diskless;
 use super::{DISKLESS, with_store};
 use crate::format::Format;
 use crate::simulation::clients::{admin, committer, produce};
-use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, batch, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
 use crate::wal::{Restore, RestoreError};
@@ -104,23 +104,51 @@ fn missing_or_corrupt_object_ends_the_log_and_the_later_ones_are_kept() {
         let names = world.wal_objects();
         if is_missing {
             world.bucket.remove(&names[1]);
-            let (report, format) = world.prepare_restore(restore_as("second")).unwrap();
-            assert!(format.is_none() && report.partitions[0].gaps.first() == Some(&(1..2)), "{report:?}");
-            world.run_for(5_000);
-            world.write(A, "the old cluster still owns the bucket");
         } else {
             // The base offset, which the batch's CRC does not cover.
             let mut bytes = world.bucket.objects()[&names[1]].to_vec();
             bytes[7] ^= 4;
             world.bucket.insert(&names[1], bytes.into());
         }
-        let mut restored = world.restored_as(&world.shape, "second", is_missing);
+        let (report, format) = world.prepare_restore(restore_as("second")).unwrap();
+        assert!(format.is_none() && report.partitions[0].gaps.first() == Some(&(1..2)), "{report:?}");
+        world.run_for(5_000);
+        world.write(A, "the old cluster still owns the bucket");
+        let mut restored = world.restored_as(&world.shape, "second", true);
         restored.settle();
         restored.roll(restored.registration().leader);
         restored.run_for(20_000);
         assert_eq!(restored.values(), ["first"]);
         assert!(restored.wal_objects().contains(&names[2]));
     }
+}
+
+#[test]
+fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
+    let mut world = diskless(&[("diskless.enable", "true"), ("retention.ms", "-1")]);
+    for value in ["second", "third"] {
+        world.roll(A);
+        world.write(A, value);
+    }
+    world.run_for(20_000);
+    let is_loss = |world: &mut World| world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0.has_loss();
+    let before = world.bucket.objects();
+    for name in before.keys().filter(|name| name.contains("/0/00000000000000000000-")) {
+        world.bucket.remove(name);
+        assert!(is_loss(&mut world), "{name}");
+    }
+    assert!(is_loss(&mut world));
+    before.iter().for_each(|(name, bytes)| world.bucket.insert(name, bytes.clone()));
+    assert!(!is_loss(&mut world));
+    let mut client = world.client("admin");
+    world.complete(async move {
+        admin::create(&mut client, "newer", 1, DISKLESS).await;
+        crate::tasks::sleep(Duration::from_secs(1)).await;
+        client.ask(11, &produce(&("newer".to_owned(), 0), batch("record"), None)).await.unwrap();
+    });
+    let newer = world.bucket.objects().into_keys().filter(|name| name.contains("/metadata/") && !before.contains_key(name));
+    newer.for_each(|name| world.bucket.remove(name));
+    assert!(is_loss(&mut world));
 }
 
 #[test]
@@ -164,10 +192,12 @@ fn rebuild_continues_after_a_kill_at_any_step() {
 
 #[test]
 fn uncleanly_elected_replica_recovers_what_it_lacks_from_the_bucket() {
-    for is_empty in [false, true] {
+    for (is_empty, mode) in [(false, "never"), (true, "never"), (false, "always")] {
         let mut world = diskless(DISKLESS);
+        world.alter_topic(TOPIC, &[("vltava.diskless.direct", mode)]);
         world.stop(C);
         world.write(A, "missed");
+        world.run_for(6_000);
         world.kill(A);
         world.kill(B);
         if is_empty {

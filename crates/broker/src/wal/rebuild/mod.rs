@@ -3,7 +3,7 @@
 //! | The replica | Recovers |
 //! |---|---|
 //! | is tiered and empty | the remote segments, and the WAL sections after them |
-//! | is diskless in mode `never`, and was elected uncleanly | what follows its log |
+//! | is tiered, and was elected uncleanly | what follows its log |
 //! | is an empty partition of `__consumer_offsets` in a restored cluster | the backup of its offsets |
 //!
 //! The file `vltava-rebuilding` lists the logs that are being written, so that a crash leaves none half rebuilt.
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::{DirectMode, Settings};
+use config::Settings;
 use metadata::ClusterImage;
 use metadata::image::{LeaderRecoveryState, Partition as Registration};
 use observe::Seldom;
@@ -94,7 +94,7 @@ impl Wal {
         let is_stored = partition.log().is_tiered() || first_own_producer_id > 0 && partition.topic_name() == CONSUMER_OFFSETS;
         let is_lost = is_stored && !partition.is_confirmed() && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
         // The only replica has fsynced what it acknowledged.
-        let may_be_short = partition.direct_mode() == Some(DirectMode::Never)
+        let may_be_short = partition.log().is_tiered()
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering
             && (registration.replicas.len() > 1 || self.logs.durability == Durability::Kafka);
         let is_complete = partition.is_leader() || epoch == 0 || registration.isr.len() > 1;

@@ -49,7 +49,7 @@ impl Wal {
             let wanted: Vec<_> = logs.iter().map(|it| it.partition.remote_id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
             for object in found.unreadable {
-                tracing::error!(object, "an object is corrupt or missing, so a rebuild cannot use its records");
+                tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
             }
             let surveyed = logs.drain(..found.partitions.len()).zip(found.partitions);
             let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
@@ -129,7 +129,7 @@ impl Wal {
                 continue;
             }
             if body.is_err() {
-                body = objects::retried(|| async { self.downloads.sections(&[reference]).await.0.remove(0) }).await;
+                body = objects::read_section(&self.downloads, reference).await;
             }
             let Elected { partition, epoch, .. } = recovery.elected.clone();
             let result = match body {
