@@ -29,7 +29,7 @@ async fn flaky_bulk(server: &OpenSearch, random: &Random, body: &str) -> (Status
     let (mut lines, mut passed, mut passes) = (body.split_inclusive('\n'), String::new(), Vec::new());
     while let Some(action) = lines.next() {
         let document = if action.starts_with(r#"{"delete""#) { "" } else { lines.next().unwrap() };
-        passes.push(random.next_u64() % 8 > 0);
+        passes.push(random.next_u64() % 8 < 7);
         passed.extend([action, document].into_iter().filter(|_| passes[passes.len() - 1]));
     }
     if passes.len() > 20 {
@@ -38,7 +38,7 @@ async fn flaky_bulk(server: &OpenSearch, random: &Random, body: &str) -> (Status
     let (_, response) = server.request(Method::POST, "/_bulk", passed).await;
     let mut results = response["items"].as_array().into_iter().flatten().cloned();
     let item = |passes| if passes { results.next().unwrap() } else { json!({"index": {"status": 429}}) };
-    let status = if random.next_u64() % 8 > 0 { StatusCode::OK } else { StatusCode::BAD_GATEWAY };
+    let status = if random.next_u64() % 8 < 7 { StatusCode::OK } else { StatusCode::BAD_GATEWAY };
     (status, json!({"items": Vec::from_iter(passes.into_iter().map(item))}).to_string())
 }
 
