@@ -20,9 +20,9 @@ type Acknowledged = Arc<Mutex<Vec<(i64, i64, String)>>>;
 fn vltava(line: &str) -> String {
     let mut errors = Vec::new();
     for _ in 0..20 {
-        let output = Command::new(PROGRAM).args(line.split(' ')).output().unwrap();
+        let output = Command::new(PROGRAM).args(line.split(' ')).output().expect("the binary runs");
         if output.status.success() {
-            return String::from_utf8(output.stdout).unwrap();
+            return String::from_utf8(output.stdout).expect("the output is text");
         }
         errors = output.stderr;
         std::thread::sleep(Duration::from_millis(250));
@@ -44,7 +44,7 @@ async fn produce(addresses: [SocketAddr; 3], partition: i32, acknowledged: Ackno
             if result.error_code != 0 {
                 break;
             }
-            acknowledged.lock().unwrap().push((partition.into(), result.base_offset, value));
+            acknowledged.lock().expect("no producer has panicked").push((partition.into(), result.base_offset, value));
         }
     }
 }
