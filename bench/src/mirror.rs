@@ -70,7 +70,8 @@ struct Run<'a> {
 /// Runs the benchmarks and prints a table.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let vltava = options.vltava.as_deref().map_or_else(Vltava::build, Vltava::find)?;
-    fs::read_dir(&options.mirror_maker_libs).within("MirrorMaker's jars, which `interop/run --fetch-connect` fetches")?;
+    fs::read_dir(&options.mirror_maker_libs)
+        .within("MirrorMaker's jars, which `interop/run --fetch-connect` fetches")?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, None)?;
     let source = Server::start(&Program::Kafka(Kafka::find(&options.kafka_libs)?), scratch.place("source")?)?;
@@ -88,7 +89,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     row("Lag p99 at 5,000 records/s, ms", ours.1.p99_us / 1e3, theirs.1.p99_us / 1e3, "5x");
     println!("| `promote` of 1,000 idle partitions, s | {} | | | 5 |", number(run.promote().within("promote")?));
     let [median, tail] = [direct.p50_us, direct.p99_us].map(|us| number(us / 1e3));
-    println!("\nThe lag runs from the producer to a consumer of the target. A consumer of the source has {median} ms and {tail} ms.");
+    println!(
+        "\nThe lag runs from the producer to a consumer of the target. A consumer of the source has {median} ms and {tail} ms."
+    );
     Ok(())
 }
 
@@ -129,7 +132,8 @@ impl Run<'_> {
 
     fn produce(&self, topic: &str, partitions: i32, batch: &Bytes, requests: u64) -> Result<(), Failure> {
         let (mut connection, mut frames) = (self.source.connect()?, ProduceFrames::new(topic, partitions, batch, 1)?);
-        (0..requests).try_for_each(|_| frames.send(&mut connection, 1).and_then(|()| frames.take_answer(&mut connection)))
+        (0..requests)
+            .try_for_each(|_| frames.send(&mut connection, 1).and_then(|()| frames.take_answer(&mut connection)))
     }
 
     fn lag(&self, topic: &str, target: &Server) -> Result<Latency, Failure> {
@@ -154,7 +158,8 @@ impl Run<'_> {
         let begin = Instant::now();
         self.mirrors(&target, &["promote", "old", "--wait", "60"])?;
         let seconds = begin.elapsed().as_secs_f64();
-        let (mut connection, mut frames) = (target.connect()?, ProduceFrames::new("idle", partitions, &batch_of(1, 100, now_ms())?, 1)?);
+        let (mut connection, mut frames) =
+            (target.connect()?, ProduceFrames::new("idle", partitions, &batch_of(1, 100, now_ms())?, 1)?);
         frames.send(&mut connection, 1).and_then(|()| frames.take_answer(&mut connection)).map(|()| seconds)
     }
 
@@ -180,13 +185,23 @@ impl Run<'_> {
             self.source.address(),
             target.address()
         );
-        for topic in ["", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage."] {
+        for topic in [
+            "",
+            "checkpoints.topic.",
+            "heartbeats.topic.",
+            "offset-syncs.topic.",
+            "offset.storage.",
+            "status.storage.",
+            "config.storage.",
+        ] {
             settings += &format!("{topic}replication.factor=1\n");
         }
         let file = self.scratch.directory().join("mm2.properties");
         fs::write(&file, settings)?;
         let mut command = Command::new("java");
-        command.args(["-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-cp"]).arg(self.options.mirror_maker_libs.join("*"));
+        command
+            .args(["-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-cp"])
+            .arg(self.options.mirror_maker_libs.join("*"));
         command.arg("org.apache.kafka.connect.mirror.MirrorMaker").arg(file).args(["--clusters", "b"]);
         Tool::spawn("MirrorMaker", &mut command, self.scratch.directory())
     }
@@ -196,7 +211,8 @@ impl Run<'_> {
 fn lz4_batch() -> Result<Bytes, Failure> {
     let mut builder = BatchBuilder::new(0).compression(Compression::new(Codec::Lz4));
     for index in 1..=RECORDS_PER_BATCH {
-        let [a, b, c, d] = [1, 2, 3, 4].map(|field| (index << 8 | field).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3));
+        let [a, b, c, d] =
+            [1, 2, 3, 4].map(|field| (index << 8 | field).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3));
         let value = format!(
             r#"{{"order":"{a:016x}{b:016x}","customer":"{c:016x}","session":"{d:016x}","amount":{},"currency":"EUR","status":"confirmed","channel":"web","shipping":{{"method":"standard","country":"CZ","postcode":{}}}}}"#,
             a % 100_000,

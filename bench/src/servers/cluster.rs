@@ -85,7 +85,11 @@ impl Cluster {
         let places = NODE_IDS.iter().map(|_| scratch.place(name)).collect::<Result<Vec<_>, _>>()?;
         let listener = if setup == Setup::Tls { "SSL" } else { "PLAINTEXT" };
         for (id, place) in NODE_IDS.into_iter().zip(&places) {
-            super::format(program, place, &(settings(id, listener, place, &places) + &setup.settings(certificate) + &more(id)))?;
+            super::format(
+                program,
+                place,
+                &(settings(id, listener, place, &places) + &setup.settings(certificate) + &more(id)),
+            )?;
         }
         let nodes = places.into_iter().map(|place| Server::spawn(program, place)).collect::<Result<_, _>>()?;
         let mut cluster = Cluster { nodes, _disk: disk };
@@ -153,7 +157,10 @@ impl Cluster {
     pub fn restore(&mut self, vltava: &Vltava, url: &str) -> Result<(), Failure> {
         let cluster_id = types::Uuid::from_bytes(*b"restored-cluster").to_string();
         for node in &self.nodes {
-            super::run_to_end(vltava.restore_command(&super::properties_of(&node.place), &cluster_id, url), "restoring")?;
+            super::run_to_end(
+                vltava.restore_command(&super::properties_of(&node.place), &cluster_id, url),
+                "restoring",
+            )?;
         }
         self.nodes.iter_mut().try_for_each(Server::relaunch)?;
         self.await_brokers()

@@ -127,6 +127,7 @@ fn bytes_between(cluster: &Cluster) -> Result<f64, Failure> {
     let text = String::from_utf8_lossy(&output.stdout);
     let is_of_node = |line: &&str| cluster.pids().iter().any(|pid| line.contains(&format!("pid={pid},")));
     let sockets: Vec<Vec<&str>> = text.lines().filter(is_of_node).map(|it| it.split_whitespace().collect()).collect();
-    let internal = sockets.iter().filter(|socket| sockets.iter().any(|peer| peer[2] == socket[3] && peer[3] == socket[2]));
+    let internal =
+        sockets.iter().filter(|socket| sockets.iter().any(|peer| peer[2] == socket[3] && peer[3] == socket[2]));
     Ok(internal.flatten().filter_map(|word| word.strip_prefix("bytes_received:")?.parse::<f64>().ok()).sum())
 }

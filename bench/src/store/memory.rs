@@ -58,7 +58,8 @@ fn add_segments(connection: &mut Connection, count: i64) -> Result<(), Failure> 
         for start in first..first + BATCH_SEGMENTS {
             let id = Uuid::from_bytes((i128::from(start) + 2).to_be_bytes());
             let (end, epochs) = (start + 1, [(0, start)].into());
-            let segment = Segment { id, start, end, epochs, size: 1 << 30, max_timestamp: now_ms, ..Segment::default() };
+            let segment =
+                Segment { id, start, end, epochs, size: 1 << 30, max_timestamp: now_ms, ..Segment::default() };
             for event in [Event::CopyStarted, Event::CopyFinished] {
                 let value = records::remote_log::encode(&author.record(&partition, &segment, event))?;
                 batch.append(now_ms, None, Some(&value), &[]);

@@ -121,7 +121,9 @@ pub fn read_together(server: &Server, starts: [i64; 10], end: i64) -> Result<f64
     let passes = thread::scope(|scope| {
         starts.map(|start| scope.spawn(move || read(server, start, end))).map(|reader| reader.join())
     });
-    passes.into_iter().try_fold(0.0, |most, pass| Ok(pass.map_err(|_| Failure::new("a reader panicked"))??.bytes.max(most)))
+    passes
+        .into_iter()
+        .try_fold(0.0, |most, pass| Ok(pass.map_err(|_| Failure::new("a reader panicked"))??.bytes.max(most)))
 }
 
 struct Pass {

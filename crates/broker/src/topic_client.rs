@@ -48,7 +48,8 @@ impl TopicClient {
         configs: &[(&str, &str)],
     ) -> Result<(), ErrorCode> {
         let configs = configs.iter().map(|&(key, value)| (Str::from(key), Some(Str::from(value)))).collect();
-        let topic = NewTopic { name: name.into(), num_partitions, replication_factor, assignments: Vec::new(), configs };
+        let topic =
+            NewTopic { name: name.into(), num_partitions, replication_factor, assignments: Vec::new(), configs };
         tasks::timeout(TIMEOUT, self.create(topic)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
@@ -61,7 +62,8 @@ impl TopicClient {
             configs: new.configs.iter().cloned().map(config).collect(),
             ..Default::default()
         };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
         let is_not_controller =
             |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
         let name = new.name.clone();

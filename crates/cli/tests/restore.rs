@@ -78,9 +78,12 @@ async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
     start(&mut nodes).await;
     let addresses = nodes.each_ref().map(BrokerProcess::address);
     let at = format!("-b {}", addresses[0]);
-    vltava(&format!("topics create logs {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config internal.segment.bytes=1500"));
+    vltava(&format!(
+        "topics create logs {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config internal.segment.bytes=1500"
+    ));
     let acknowledged = Acknowledged::default();
-    let producers: Vec<_> = (0..PARTITIONS).map(|it| tokio::spawn(produce(addresses, it, acknowledged.clone()))).collect();
+    let producers: Vec<_> =
+        (0..PARTITIONS).map(|it| tokio::spawn(produce(addresses, it, acknowledged.clone()))).collect();
     let enough = async {
         while acknowledged.lock().unwrap().len() < 200 {
             tokio::time::sleep(Duration::from_millis(3)).await;

@@ -20,7 +20,8 @@ impl<F: Fn(&str) -> Option<String>> Layered<'_, F> {
     /// set it, so it can only come from a node with other rules.
     fn value(&self, name: &str) -> Value {
         let key = find(self.scope, name).unwrap_or_else(|| panic!("`{name}` is no key of {:?}", self.scope));
-        let own = self.overrides.get(name).cloned().or_else(|| diskless_default(name, self.overrides, &self.broker_value));
+        let own =
+            self.overrides.get(name).cloned().or_else(|| diskless_default(name, self.overrides, &self.broker_value));
         let inherited =
             key.synonyms.iter().filter_map(|synonym| Some(synonym.scaled(&(self.broker_value)(synonym.key)?)));
         let default = key.default_text().map(str::to_owned);

@@ -15,7 +15,8 @@ pub(crate) const BUILT_IN_ASSIGNOR: Acted =
 pub(crate) const TASK_PLACEMENT: Acted = NotYet("streams groups have no warm-up tasks");
 
 pub(crate) const REMOTE_CACHE: Acted = Inert("remote indexes are cached in memory, within `vltava.store.cache.bytes`");
-pub(crate) const REMOTE_WAIT: Acted = Inert("a fetch waits for its own `fetch.max.wait.ms`, and the download continues");
+pub(crate) const REMOTE_WAIT: Acted =
+    Inert("a fetch waits for its own `fetch.max.wait.ms`, and the download continues");
 pub(crate) const INTER_BROKER: Acted = Inert("brokers reach `__remote_log_metadata` through the inter-broker listener");
 pub(crate) const CHOSEN: Acted = Inert(
     "any certificate that matches its private key is accepted, and the newest TLS version that both sides support is used",

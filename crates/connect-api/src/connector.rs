@@ -203,7 +203,13 @@ pub trait Connector: Send + Sync {
 
     /// Passes a signal, such as Debezium's `execute-snapshot`, to the connector's tasks. Any worker may call this, so
     /// the signal must travel through the other system. An error of the kind `Data` means that it is invalid.
-    async fn signal(&self, _context: &ConnectorContext, _id: &str, _kind: &str, _data: &serde_json::Value) -> Result<()> {
+    async fn signal(
+        &self,
+        _context: &ConnectorContext,
+        _id: &str,
+        _kind: &str,
+        _data: &serde_json::Value,
+    ) -> Result<()> {
         Err(Error::data("this connector does not support signals or incremental snapshots"))
     }
 

@@ -69,7 +69,11 @@ pub(crate) async fn client_config(
 }
 
 /// Checks that a connector may read the files in a Kafka client's keys. Errors name a key with `prefix`.
-pub(crate) fn check_client_files(prefix: &str, properties: &mut Properties, files: &dyn FileAccess) -> Result<(), ConfigError> {
+pub(crate) fn check_client_files(
+    prefix: &str,
+    properties: &mut Properties,
+    files: &dyn FileAccess,
+) -> Result<(), ConfigError> {
     for (key, value) in properties {
         let name = format!("{prefix}{key}");
         if key.ends_with(".location") || key.ends_with(".file") {

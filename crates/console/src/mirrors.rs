@@ -77,6 +77,7 @@ async fn list(context: Context) -> Outcome {
         }));
     }
     topics.sort_by_key(|it| it.error.is_empty());
-    let (topics, findings) = (listing.page_of(topics), Findings::new(all.iter().flat_map(health::mirrors::findings).collect()));
+    let (topics, findings) =
+        (listing.page_of(topics), Findings::new(all.iter().flat_map(health::mirrors::findings).collect()));
     context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics })
 }

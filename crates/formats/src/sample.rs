@@ -54,7 +54,9 @@ fn avro(schema: &AvroSchema, id: NodeId, path: &[NodeId], budget: &mut Budget, o
         Kind::Float => out.extend([0; 4]),
         Kind::Double => out.extend([0; 8]),
         Kind::Bytes if node.logical.is_some() => write_bytes(out, &[0]),
-        Kind::String if node.logical == Some(Logical::Uuid) => write_bytes(out, b"00000000-0000-0000-0000-000000000000"),
+        Kind::String if node.logical == Some(Logical::Uuid) => {
+            write_bytes(out, b"00000000-0000-0000-0000-000000000000")
+        }
         Kind::Bytes | Kind::String => write_bytes(out, TEXT.as_bytes()),
         Kind::Fixed(fixed) => budget.spend(fixed.size).map(|()| out.resize(start + fixed.size, 0))?,
         Kind::Record(record) => record.fields.iter().try_for_each(|it| avro(schema, it.node, &path, budget, out))?,
@@ -111,7 +113,9 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         Shape::Boolean => "false".to_owned(),
         Shape::Enum(values) => values.first()?.1.clone(),
         Shape::Const(_, text) => text.clone(),
-        Shape::Number { is_integer, bounds, multiple_of } => number(bounds, *is_integer, multiple_of.as_deref()).to_string(),
+        Shape::Number { is_integer, bounds, multiple_of } => {
+            number(bounds, *is_integer, multiple_of.as_deref()).to_string()
+        }
         Shape::String { bounds, .. } => {
             format!("\"{}\"", String::from_iter(TEXT.chars().cycle().take(length(bounds, "Length", TEXT.len()))))
         }

@@ -19,7 +19,9 @@ impl GroupCoordinator {
         self.offsets.group(group_id).is_some_and(|topics| topics.get(topic.as_str()).is_some())
             || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.streams.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || living.is_some_and(|it| it.state() != GroupState::Empty && it.read_among([topic, &no_topic].into_iter()).len() == 1)
+            || living.is_some_and(|it| {
+                it.state() != GroupState::Empty && it.read_among([topic, &no_topic].into_iter()).len() == 1
+            })
             || shared().is_some()
     }
 

@@ -28,9 +28,18 @@ fn describe_all() -> MirrorRequest {
     MirrorRequest { action: "describe".into(), ..Default::default() }
 }
 
-async fn request_from(admin: &Admin, brokers: &[NodeId], request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
+async fn request_from(
+    admin: &Admin,
+    brokers: &[NodeId],
+    request: &MirrorRequest,
+) -> Result<MirrorResponse, AdminError> {
     let refused = |code, message: &str| AdminError::Refused { code, message: Some(message.to_owned()) };
-    let unsupported = || refused(ErrorCode::UnsupportedVersion, "this cluster has no mirrors: connect to the Vltava cluster that gets the copy");
+    let unsupported = || {
+        refused(
+            ErrorCode::UnsupportedVersion,
+            "this cluster has no mirrors: connect to the Vltava cluster that gets the copy",
+        )
+    };
     let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
     let mut last = AdminError::Unanswered("describe_mirrors");
     for id in brokers {
@@ -63,7 +72,9 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     };
     let details = format!("`vltava mirrors describe {name}` has the details");
     let failed = select(|it| it.state == "failed").map(|(topics, error)| {
-        Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}")).cause(error).remedy(&details)
+        Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}"))
+            .cause(error)
+            .remedy(&details)
     });
     let stalled = select(|it| it.state == "stalled").map(|(topics, error)| {
         Finding::warning("mirror-stalled", format!("mirror {name} cannot copy {topics}"))
@@ -81,13 +92,19 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
             .remedy(format!("run `vltava mirrors resume {name}`"))
     });
     let left = select(|it| it.state == "stopped" && it.lag_records > 0).map(|(topics, _)| {
-        Finding::warning("mirror-left-behind", format!("the source of mirror {name} has records of {topics} that are not here"))
-            .cause("they were not copied before a failover, or producers still write to the source")
-            .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
+        Finding::warning(
+            "mirror-left-behind",
+            format!("the source of mirror {name} has records of {topics} that are not here"),
+        )
+        .cause("they were not copied before a failover, or producers still write to the source")
+        .remedy(format!("stop those producers, recover the records, then run `vltava mirrors delete {name}`"))
     });
-    let problem = mirror.problems.first().filter(|it| stalled.as_ref().is_none_or(|known| !known.cause.contains(it.as_str())));
+    let problem =
+        mirror.problems.first().filter(|it| stalled.as_ref().is_none_or(|known| !known.cause.contains(it.as_str())));
     let problem = problem.map(|cause| {
-        Finding::warning("mirror-sync", format!("mirror {name} cannot follow its source completely")).cause(cause.as_str()).remedy(&details)
+        Finding::warning("mirror-sync", format!("mirror {name} cannot follow its source completely"))
+            .cause(cause.as_str())
+            .remedy(&details)
     });
     [failed, stalled, behind, paused, left, problem].into_iter().flatten().collect()
 }

@@ -281,7 +281,12 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn read_directories(&mut self, admin: &Admin, partitions: Option<&[TopicPartition]>, style: Style) -> Result<(), ReadError> {
+    async fn read_directories(
+        &mut self,
+        admin: &Admin,
+        partitions: Option<&[TopicPartition]>,
+        style: Style,
+    ) -> Result<(), ReadError> {
         for (id, directories) in admin.describe_log_dirs_of(self.alive(), partitions).await {
             self.store(id, directories, style, |broker| &mut broker.directories)?;
         }

@@ -69,7 +69,9 @@ impl VerifiableShareConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let only_renews = self.ack_pattern.iter().all(|it| *it == Acknowledgement::Renew);
         if !self.ack_pattern.is_empty() && (only_renews || self.acknowledgement_mode.eq_ignore_ascii_case("auto")) {
-            return Err(Failure::new("--ack-pattern needs a type besides renew, and --acknowledgement-mode sync or async"));
+            return Err(Failure::new(
+                "--ack-pattern needs a type besides renew, and --acknowledgement-mode sync or async",
+            ));
         }
         let mut pairs = properties(&self.bootstrap_server, self.command_config.clone(), &[])?;
         set(&mut pairs, "group.id", &self.group_id);

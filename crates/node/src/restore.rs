@@ -15,12 +15,14 @@ use types::{NodeId, Uuid};
 
 /// Format empty log directories for a new cluster with the topics, records, users and offsets in a bucket.
 #[derive(Debug, Args)]
-#[command(after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster loses the bucket.
+#[command(
+    after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster loses the bucket.
 
 Examples:
   vltava restore s3://bucket/prefix --dry-run     lists each partition's offsets and gaps, and changes nothing
   vltava restore s3://bucket/prefix               one node, with its data in ./vltava-data
-  vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg")]
+  vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg"
+)]
 pub struct Restore {
     /// The old cluster's vltava.store.url.
     url: String,
@@ -43,7 +45,13 @@ pub struct Restore {
     #[arg(short = 's', long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     standalone: bool,
     /// The initial voters: `id@host:port:directory-id`, separated by commas.
-    #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers", requires = "cluster_id")]
+    #[arg(
+        short = 'I',
+        long,
+        value_name = "VOTERS",
+        conflicts_with = "no_initial_controllers",
+        requires = "cluster_id"
+    )]
     initial_controllers: Option<String>,
     /// Format without initial voters: this node discovers the quorum when it starts.
     #[arg(short = 'N', long, requires = "cluster_id")]
@@ -100,10 +108,14 @@ impl Restore {
         };
         let (mut report, cluster_id) = (describe(&restored), restore.format.cluster_id);
         if restored.is_formatted {
-            report.line(format!("formatted for cluster {cluster_id}; start the node with vltava.store.url={}", store.url()));
+            report.line(format!(
+                "formatted for cluster {cluster_id}; start the node with vltava.store.url={}",
+                store.url()
+            ));
             report.set("cluster_id", cluster_id);
         } else if restored.has_loss() && !self.accept_loss {
-            let remedy = "records are missing, so the node was not formatted; put the objects back, or add --accept-loss";
+            let remedy =
+                "records are missing, so the node was not formatted; put the objects back, or add --accept-loss";
             report.refuse("bucket", store.url(), remedy);
         }
         Ok(report.print(self.json)?)
@@ -116,7 +128,14 @@ fn describe(restored: &Restored) -> Report {
     for it in &restored.partitions {
         let (start, end) = (it.offsets.start, it.offsets.end);
         let gaps: Vec<String> = it.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
-        table.row([it.topic.clone(), it.partition.to_string(), it.kind.to_owned(), start.to_string(), end.to_string(), list(&gaps)]);
+        table.row([
+            it.topic.clone(),
+            it.partition.to_string(),
+            it.kind.to_owned(),
+            start.to_string(),
+            end.to_string(),
+            list(&gaps),
+        ]);
         let gaps: Vec<Value> = it.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
         partitions.push(json!({ "topic": it.topic, "partition": it.partition, "kind": it.kind, "start": start, "end": end, "gaps": gaps }));
     }

@@ -99,7 +99,13 @@ impl Leader {
 
     /// Starts a leader epoch with a log that ends with the offsets `withheld`. Until [`Leader::local_end`] passes them,
     /// they are not committed, and a follower that lacks them does not lag.
-    pub fn withholding(view: LeaderView, withheld: Range<Offset>, high_watermark: Offset, min_in_sync: usize, now: Duration) -> Leader {
+    pub fn withholding(
+        view: LeaderView,
+        withheld: Range<Offset>,
+        high_watermark: Offset,
+        min_in_sync: usize,
+        now: Duration,
+    ) -> Leader {
         let others = view.replicas.iter().filter(|&&node| node != view.node);
         let mut leader = Leader {
             start: withheld.end,

@@ -36,7 +36,9 @@ pub(crate) fn threads() -> Result<Handle> {
     });
     match &*THREADS {
         Ok(threads) => Ok(threads.handle().clone()),
-        Err(error) => Err(StoreError::new(ErrorKind::Unavailable, format!("cannot start the store's threads: {error}"))),
+        Err(error) => {
+            Err(StoreError::new(ErrorKind::Unavailable, format!("cannot start the store's threads: {error}")))
+        }
     }
 }
 
@@ -170,7 +172,8 @@ impl Client {
                 Ok((page, entries))
             };
             let (page, rest) = self.start(Operation::List, prefix, request.boxed()).await?;
-            found.extend(page.iter().filter_map(|it| Some(Object { name: self.name_of(&it.location)?, size: it.size })));
+            found
+                .extend(page.iter().filter_map(|it| Some(Object { name: self.name_of(&it.location)?, size: it.size })));
             if page.len() < PAGE_OBJECTS {
                 found.sort_unstable();
                 return Ok(found);

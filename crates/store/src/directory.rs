@@ -31,7 +31,9 @@ async fn blocking(
     work: impl FnOnce() -> io::Result<()> + Send + 'static,
 ) -> object_store::Result<()> {
     match tokio::task::spawn_blocking(work).await? {
-        Err(error) if error.kind() != ignored => Err(object_store::Error::Generic { store: "file", source: error.into() }),
+        Err(error) if error.kind() != ignored => {
+            Err(object_store::Error::Generic { store: "file", source: error.into() })
+        }
         _ => Ok(()),
     }
 }

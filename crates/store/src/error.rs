@@ -97,7 +97,12 @@ pub(crate) fn without_secrets(config: &StoreConfig, text: String) -> String {
 }
 
 /// Classifies an error of the library, which exposes a response's status and body only as text.
-pub(crate) fn explain(config: &StoreConfig, operation: Operation, what: &str, error: &object_store::Error) -> StoreError {
+pub(crate) fn explain(
+    config: &StoreConfig,
+    operation: Operation,
+    what: &str,
+    error: &object_store::Error,
+) -> StoreError {
     let text = error.to_string();
     let mut root: &(dyn std::error::Error + 'static) = error;
     while let Some(source) = root.source() {

@@ -142,7 +142,8 @@ fn response(status: u16, body: &str, missing_bytes: usize) -> Option<String> {
 #[tokio::test]
 async fn errors_have_a_kind_and_a_remedy_but_no_secret() {
     use ErrorKind::{Denied, Misconfigured, NotFound, Unavailable};
-    let error = |status, code| response(status, &format!("<Error><Code>{code}</Code><Token>{SECRET}</Token></Error>"), 0);
+    let error =
+        |status, code| response(status, &format!("<Error><Code>{code}</Code><Token>{SECRET}</Token></Error>"), 0);
     for provider in [StoreProvider::S3, StoreProvider::Google, StoreProvider::Azure] {
         for (response, kind, text) in [
             (error(404, "NoSuchKey"), NotFound, "bucket/x"),

@@ -76,7 +76,8 @@ impl Catalog {
         });
         partition.note_leader(&record.unknown_tags);
         partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
-        partition.created_by = partition.created_by.max(events::tagged(&record.unknown_tags, events::METADATA_OFFSET_TAG));
+        partition.created_by =
+            partition.created_by.max(events::tagged(&record.unknown_tags, events::METADATA_OFFSET_TAG));
         partition.copied_ms = partition.copied_ms.max(record.event_timestamp_ms);
         partition.segments.entry(segment.id).or_insert_with(|| (Arc::new(segment), State::Copying));
         Some(partition)
@@ -150,7 +151,8 @@ impl PartitionCatalog {
             State::Finished => chain.shadows(segment).then_some(Event::DeleteStarted),
         };
         let all = self.segments.values();
-        let mut garbage: Vec<_> = all.filter_map(|(it, state)| reason(it, *state).map(|why| (it.clone(), why))).collect();
+        let mut garbage: Vec<_> =
+            all.filter_map(|(it, state)| reason(it, *state).map(|why| (it.clone(), why))).collect();
         garbage.sort_by_key(|(segment, _)| segment.start);
         garbage
     }
@@ -158,7 +160,8 @@ impl PartitionCatalog {
     /// The offset from which compaction must keep tombstones and markers. The store may still hold an older version of
     /// the records there, which a restore would fall back on if the newer one were lost.
     pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
-        let is_used = |segment: &Segment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
+        let is_used =
+            |segment: &Segment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
         let outdated = self.all().filter_map(|segment| {
             let offsets = chain.valid_part(segment);
             (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)

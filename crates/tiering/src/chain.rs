@@ -114,7 +114,8 @@ impl Chain {
             (start.max(self.history[own].1) < end).then_some(end)
         };
         // The history starts late if its file was lost, or if the oldest batches have no epoch.
-        let precedes = |&(epoch, start): &(LeaderEpoch, Offset)| segment.end <= start && segment.last_epoch() <= Some(epoch);
+        let precedes =
+            |&(epoch, start): &(LeaderEpoch, Offset)| segment.end <= start && segment.last_epoch() <= Some(epoch);
         let end = match self.history.first().is_none_or(precedes) {
             true => segment.end,
             false => segment.epochs.iter().enumerate().rev().find_map(common_end).unwrap_or(segment.start),

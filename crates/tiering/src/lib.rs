@@ -13,11 +13,11 @@ mod chunks;
 mod events;
 mod manifest;
 mod owner;
+pub mod rebuild;
 mod segment;
 mod snapshot;
 #[cfg(test)]
 mod tests;
-pub mod rebuild;
 pub mod wal;
 
 pub use catalog::{Catalog, PartitionCatalog, State};

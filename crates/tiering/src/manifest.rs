@@ -62,13 +62,18 @@ impl Manifest {
         let (last_offset, last_chunk) = (segment.end - 1, size.checked_sub(1).map_or(0, |last| last % CHUNK_BYTES + 1));
         let (topic, topic_id, number) = (Value::from(&*partition.topic), partition.topic_id, partition.partition);
         let epochs = list(segment.epochs.iter().map(|(epoch, start)| format!(r#""{epoch}":{start}"#)));
-        let (chunk_crcs, indexes_crc) = (list(checksums.finish().iter().map(u32::to_string)), crc_fast::crc32_iscsi(&indexes));
+        let (chunk_crcs, indexes_crc) =
+            (list(checksums.finish().iter().map(u32::to_string)), crc_fast::crc32_iscsi(&indexes));
         let Author { broker, now_ms, .. } = author;
         let text = [
             format!(r#"{{"version":"1","chunkIndex":{{"type":"fixed","originalChunkSize":{CHUNK_BYTES},"#),
             format!(r#""originalFileSize":{size},"transformedChunkSize":{CHUNK_BYTES},"#),
-            format!(r#""finalTransformedChunkSize":{last_chunk}}},"segmentIndexes":{{{sections}}},"compression":false,"#),
-            format!(r#""remoteLogSegmentMetadata":{{"remoteLogSegmentId":{{"topicIdPartition":{{"topicId":"{topic_id}","#),
+            format!(
+                r#""finalTransformedChunkSize":{last_chunk}}},"segmentIndexes":{{{sections}}},"compression":false,"#
+            ),
+            format!(
+                r#""remoteLogSegmentMetadata":{{"remoteLogSegmentId":{{"topicIdPartition":{{"topicId":"{topic_id}","#
+            ),
             format!(r#""topicPartition":{{"topic":{topic},"partition":{number}}}}},"id":"{id}"}},"#),
             format!(r#""startOffset":{start},"endOffset":{last_offset},"maxTimestampMs":{max_timestamp},"#),
             format!(r#""brokerId":{broker},"eventTimestampMs":{now_ms},"segmentLeaderEpochs":{{{epochs}}},"#),
@@ -133,7 +138,8 @@ fn parse(json: &Value) -> Option<Manifest> {
         }
     }
     let epochs = metadata["segmentLeaderEpochs"].as_object()?.iter();
-    let mut epochs: Box<[(i32, i64)]> = epochs.map(|(epoch, start)| epoch.parse().ok().zip(start.as_i64())).collect::<Option<_>>()?;
+    let mut epochs: Box<[(i32, i64)]> =
+        epochs.map(|(epoch, start)| epoch.parse().ok().zip(start.as_i64())).collect::<Option<_>>()?;
     epochs.sort_unstable();
     let segment = Segment {
         id: uuid(&metadata["remoteLogSegmentId"]["id"])?,
@@ -147,7 +153,15 @@ fn parse(json: &Value) -> Option<Manifest> {
         cleaned_to: number(&own["cleanedTo"]).unwrap_or(0),
         location: None,
     };
-    let (topic, partition) = (named["topicPartition"]["topic"].as_str()?, number(&named["topicPartition"]["partition"])?);
-    let (partition, indexes_crc) = (PartitionId::new(topic, uuid(&named["topicId"])?, partition), number(&own["indexesCrc"]));
-    (json["version"] == "1" && segment.is_valid()).then_some(Manifest { partition, segment, chunks, sections, indexes_crc })
+    let (topic, partition) =
+        (named["topicPartition"]["topic"].as_str()?, number(&named["topicPartition"]["partition"])?);
+    let (partition, indexes_crc) =
+        (PartitionId::new(topic, uuid(&named["topicId"])?, partition), number(&own["indexesCrc"]));
+    (json["version"] == "1" && segment.is_valid()).then_some(Manifest {
+        partition,
+        segment,
+        chunks,
+        sections,
+        indexes_crc,
+    })
 }

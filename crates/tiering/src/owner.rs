@@ -34,7 +34,9 @@ impl Owner {
     pub fn decode(content: &[u8]) -> Result<Owner, FormatError> {
         let lines = unseal(content)?;
         let owner = values::<String>(lines, "cluster.id=").zip(values(lines, "incarnation=")).next();
-        owner.map(|(cluster_id, incarnation)| Owner { cluster_id, incarnation }).ok_or_else(|| "it names no cluster".into())
+        owner
+            .map(|(cluster_id, incarnation)| Owner { cluster_id, incarnation })
+            .ok_or_else(|| "it names no cluster".into())
     }
 }
 
@@ -81,7 +83,8 @@ impl Lineage {
 
     /// Reads the object.
     pub fn decode(content: &[u8]) -> Result<Lineage, FormatError> {
-        unseal(content).map(|lines| Lineage { origin: values(lines, "origin=").next(), topics: values(lines, "topic=").collect() })
+        unseal(content)
+            .map(|lines| Lineage { origin: values(lines, "origin=").next(), topics: values(lines, "topic=").collect() })
     }
 }
 

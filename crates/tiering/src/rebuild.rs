@@ -82,7 +82,15 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
     gaps.extend((end < committed).then_some(end..committed));
     let highest_epoch = segments.iter().map(|it| it.last_epoch).fold(epoch, Ord::max);
     let unaccounted = if last_segment.is_some() { log_start..start } else { 0..0 };
-    Plan { offsets: start..end, unaccounted, last_segment, pieces, committed: committed.clamp(tail.0, end), gaps, highest_epoch }
+    Plan {
+        offsets: start..end,
+        unaccounted,
+        last_segment,
+        pieces,
+        committed: committed.clamp(tail.0, end),
+        gaps,
+        highest_epoch,
+    }
 }
 
 /// Where the segments up to `last` start. Retention may have deleted the oldest ones since `log_start` was reported.
@@ -115,7 +123,8 @@ pub fn continuation(sections: &[Section], (mut end, mut epoch): (Offset, LeaderE
         let best = open.iter().filter(|it| continues(it, end, epoch)).max_by_key(|it| (it.leader_epoch, it.next));
         let Some(&&section) = best else { return pieces };
         let mut inside = later.iter().take_while(|it| it.first < section.next);
-        let branch = inside.find(|it| it.leader_epoch > section.leader_epoch && continues(it, it.first, section.batch_epoch));
+        let branch =
+            inside.find(|it| it.leader_epoch > section.leader_epoch && continues(it, it.first, section.batch_epoch));
         let next = branch.map_or(section.next, |it| it.first);
         pieces.push(Piece { section, offsets: end..next });
         (end, epoch) = (next, section.batch_epoch);

@@ -16,7 +16,8 @@ fn partition() -> PartitionId {
 
 fn segment(id: u8, offsets: Range<i64>, history: &[(i32, i64)], generation: u64) -> Arc<Segment> {
     let (start, end, epochs) = (offsets.start, offsets.end, epochs_within(history, offsets));
-    let (id, size, cleaned_to) = (Uuid::from_bytes([id; 16]), 10 * (end - start) as u32, end * i64::from(generation > 0));
+    let (id, size, cleaned_to) =
+        (Uuid::from_bytes([id; 16]), 10 * (end - start) as u32, end * i64::from(generation > 0));
     Arc::new(Segment { id, start, end, size, max_timestamp: end, epochs, generation, cleaned_to, ..Segment::default() })
 }
 
@@ -147,7 +148,9 @@ fn compressed_chunks_are_located_and_decoded() {
         chunks.decode(chunk, object.slice(range.start as usize..range.end as usize)).unwrap()
     };
     assert_eq!([0, 1, 2].map(read).concat(), b"aaaabcdef");
-    assert!(flips(&table).filter_map(|table| Chunks::compressed(9, 4, &encoded(&table))).all(|it| it.stored(2).end < 4_096));
+    assert!(
+        flips(&table).filter_map(|table| Chunks::compressed(9, 4, &encoded(&table))).all(|it| it.stored(2).end < 4_096)
+    );
 }
 
 #[test]
@@ -160,7 +163,10 @@ fn recorded_location_overrides_the_default() {
 #[test]
 fn snapshot_restores_the_catalog_or_is_rejected() {
     let (mut catalog, topic_id) = (Catalog::default(), Uuid::from_bytes([1; 16]));
-    let located = Segment { location: Some(Box::new([None, Some("x".repeat(130))])), ..Segment::clone(&segment(1, 0..5, ONE_EPOCH, 2)) };
+    let located = Segment {
+        location: Some(Box::new([None, Some("x".repeat(130))])),
+        ..Segment::clone(&segment(1, 0..5, ONE_EPOCH, 2))
+    };
     apply(&mut catalog, &located, COPY);
     apply(&mut catalog, &segment(2, 5..9, ONE_EPOCH, 0), &[Event::CopyStarted]);
     apply(&mut catalog, &segment(3, 5..9, ONE_EPOCH, 0), &[Event::CopyStarted, Event::CopyAborted]);

@@ -136,7 +136,8 @@ impl Referral {
     pub fn decode(bytes: &[u8]) -> Result<Referral, WalError> {
         let (stored_end, rest) = bytes.split_first_chunk().ok_or(WalError::Corrupt)?;
         let references = entries(rest, REFERENCE_BYTES)?.map(|mut it| {
-            let (incarnation, broker_epoch, broker, sequence) = (it.get_u64(), it.get_i64(), it.get_i32(), it.get_u64());
+            let (incarnation, broker_epoch, broker, sequence) =
+                (it.get_u64(), it.get_i64(), it.get_i32(), it.get_u64());
             Reference::get_range(ObjectId { incarnation, broker_epoch, broker, sequence }, &mut it)
         });
         Ok(Referral { stored_end: Offset::from_be_bytes(*stored_end), references: references.collect() })

@@ -60,11 +60,15 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
         }
         Command::UpdateMirror(it) => {
-            let request = wire::AllocateProducerIdsRequest { broker_id: -1, unknown_tags: it.to_tags(), ..Default::default() };
+            let request =
+                wire::AllocateProducerIdsRequest { broker_id: -1, unknown_tags: it.to_tags(), ..Default::default() };
             let response = peer.ask(&request).await?;
             let report = wire::MirrorReport::from_tags(&response.unknown_tags);
             let message = report.map_err(|_| PeerError::Unsupported(ApiKey::AllocateProducerIds))?.error_message;
-            (response.error_code, Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))))
+            (
+                response.error_code,
+                Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))),
+            )
         }
         Command::AssignReplicasToDirs(it) => {
             // The broker reads the result for each replica from the metadata log.

@@ -74,7 +74,16 @@ impl ReplicaSession {
             self.next_number += 1;
             let number = *self.numbers.entry(key.clone()).or_insert(self.next_number);
             let (subscription, checked, sent) = (None, None, (NO_OFFSET, NO_OFFSET));
-            let new = || Slot { number, key, wanted: wanted.clone(), subscription, checked, sent, is_active: false, referral: None };
+            let new = || Slot {
+                number,
+                key,
+                wanted: wanted.clone(),
+                subscription,
+                checked,
+                sent,
+                is_active: false,
+                referral: None,
+            };
             let slot = self.slots.entry(number).or_insert_with(new);
             // A follower drops the responses that arrive while it changes to a new leader epoch.
             if slot.wanted.current_leader_epoch != wanted.current_leader_epoch {

@@ -77,7 +77,8 @@ impl Downloads {
         }
         let sections = references.iter().zip(get_of).map(|(reference, get)| {
             let ((name, range), body) = (&gets[get], bodies[get].clone()?);
-            let bytes = body.slice((reference.range().start - range.start) as usize..).slice(..reference.length as usize);
+            let bytes =
+                body.slice((reference.range().start - range.start) as usize..).slice(..reference.length as usize);
             if checksum(&bytes) != reference.crc {
                 return Err(StoreError::new(ErrorKind::Corrupt, format!("{name} fails its CRC check")));
             }

@@ -229,7 +229,8 @@ impl Fetcher {
         if let Some(downloads) = parts.downloads.as_ref().filter(|_| self.mailbox.is_diskless) {
             let partitions = &self.partitions;
             let is_complete;
-            (_memory, is_complete) = Box::pin(downloads.resolve(&mut response, |key| partitions.get(&key).map(|it| it.0.log_end()))).await;
+            (_memory, is_complete) =
+                Box::pin(downloads.resolve(&mut response, |key| partitions.get(&key).map(|it| it.0.log_end()))).await;
             if !is_complete {
                 self.direct_until = parts.clock.monotonic() + download::DIRECT_AFTER_FAILURE;
             }
@@ -263,8 +264,11 @@ impl Fetcher {
         if version < messages::MIN_FETCH_VERSION {
             return Err(PeerError::Unsupported(ApiKey::Fetch));
         }
-        let mut request = messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
-        if let Some(downloads) = parts.downloads.as_ref().filter(|_| mailbox.is_diskless && parts.clock.monotonic() >= self.direct_until) {
+        let mut request =
+            messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
+        if let Some(downloads) =
+            parts.downloads.as_ref().filter(|_| mailbox.is_diskless && parts.clock.monotonic() >= self.direct_until)
+        {
             request.unknown_tags.push(REFERRAL_TAG, downloads.max_bytes().to_be_bytes().to_vec().into());
         }
         connection.send(version, &request).await?;
@@ -380,7 +384,11 @@ impl Fetcher {
 
     fn skip_remote(&self, key: &Key, (partition, epoch): &Followed) -> Result<(), PartitionError> {
         let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
-        match self.mailbox.write(key, || tasks::block_in_place(|| partition.skip_remote(*epoch, directory))).transpose()? {
+        match self
+            .mailbox
+            .write(key, || tasks::block_in_place(|| partition.skip_remote(*epoch, directory)))
+            .transpose()?
+        {
             Some(false) => Err(PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage)),
             _ => Ok(()),
         }

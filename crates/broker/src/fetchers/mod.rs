@@ -168,7 +168,8 @@ fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
 impl Table {
     /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
     fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
-        let assigned = self.assigned.get(key).filter(|it| it.leader == leader && !it.mailbox.is_diskless).map(|it| &it.mailbox);
+        let assigned =
+            self.assigned.get(key).filter(|it| it.leader == leader && !it.mailbox.is_diskless).map(|it| &it.mailbox);
         let mut of_leader = self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, it)| it);
         assigned.or_else(|| of_leader.find(|it| it.changes.lock().contains_key(key))).cloned()
     }

@@ -37,8 +37,9 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
         ..Default::default()
     };
     let response = source.ask(&source.any.clone(), &request).await?;
-    source::check(response.error_code, "Describe on the cluster")
-        .map_err(|error| super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message)))?;
+    source::check(response.error_code, "Describe on the cluster").map_err(|error| {
+        super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
+    })?;
     let (mut wanted, topics) = (BTreeSet::<Fields>::new(), Topics::of(view));
     for resource in &response.resources {
         for it in &resource.acls {
@@ -56,15 +57,26 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     let present: BTreeMap<Uuid, Fields> = present.collect();
     let own = view.image.configs_of(&acls_resource(&view.name)).cloned().unwrap_or_default();
     // Applications already depend on the ACLs of a switched topic, whatever happens at the source.
-    let is_frozen = |(codes, names): &Fields| codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty();
+    let is_frozen = |(codes, names): &Fields| {
+        codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty()
+    };
     let is_gone = |id: &Uuid| present.get(id).is_none_or(|fields| !wanted.contains(fields) && !is_frozen(fields));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
     for fields in present.values() {
         wanted.remove(fields);
     }
-    let acls = wanted.into_iter().map(|([resource_type, pattern_type, operation, permission_type], [resource_name, principal, host])| {
-        Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission_type, ..Acl::default() }
-    });
+    let acls = wanted.into_iter().map(
+        |([resource_type, pattern_type, operation, permission_type], [resource_name, principal, host])| Acl {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+            ..Acl::default()
+        },
+    );
     let update = MirrorUpdate { acls: acls.collect(), removed_acl_ids, ..MirrorUpdate::default() };
     Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty()))
 }
@@ -95,7 +107,8 @@ impl Topics {
 
 /// The names to which a pattern applies.
 fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
-    let (is_prefix, rest) = (pattern_type == PatternType::Prefixed.code(), &names[names.partition_point(|it| it.as_str() < pattern)..]);
+    let (is_prefix, rest) =
+        (pattern_type == PatternType::Prefixed.code(), &names[names.partition_point(|it| it.as_str() < pattern)..]);
     if pattern == "*" && !is_prefix {
         return names;
     }
@@ -112,7 +125,9 @@ fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, top
             return mirrored.iter().map(|name| (literal, name.clone())).collect();
         }
         Some(ResourceType::Topic) => is_denial || !mirrored.is_empty(),
-        Some(ResourceType::Group) => is_denial || pattern_type != literal || *name == "*" || settings.selects_group(name),
+        Some(ResourceType::Group) => {
+            is_denial || pattern_type != literal || *name == "*" || settings.selects_group(name)
+        }
         Some(ResourceType::TransactionalId) => true,
         _ => false,
     };

@@ -116,7 +116,12 @@ impl Mirrors {
             state: state.into(),
             source_cluster_id: source.cluster_id.clone(),
             group_count: groups.groups.len() as i32,
-            topics: plan.updates.iter().filter(|it| !view.topics.contains_key(&it.name)).map(|it| added(it, &ends, &truncated)).collect(),
+            topics: plan
+                .updates
+                .iter()
+                .filter(|it| !view.topics.contains_key(&it.name))
+                .map(|it| added(it, &ends, &truncated))
+                .collect(),
             ..Mirror::default()
         });
         if !response.blockers.is_empty() {
@@ -126,7 +131,8 @@ impl Mirrors {
         let names = view.stored.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
         for failed in view.topics_in(TopicState::Failed).into_iter().filter(|_| request.action == "resume") {
-            let state = if failed.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
+            let state =
+                if failed.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
             update.topics.push(failed.enter(state, vec![removal(key::ERROR)]));
         }
         self.update(&mut view, update).await?;
@@ -152,7 +158,18 @@ fn check_new(view: &View) -> Result<()> {
 
 /// A client's file may have keys of other programs. One that looks like a filter must not be ignored.
 fn is_misspelled(warning: &KeyWarning) -> bool {
-    let starts = ["topics.", "topic.inc", "topic.exc", "topic.prop", "groups.", "group.inc", "group.exc", "acl", "sync.", "bytes."];
+    let starts = [
+        "topics.",
+        "topic.inc",
+        "topic.exc",
+        "topic.prop",
+        "groups.",
+        "group.inc",
+        "group.exc",
+        "acl",
+        "sync.",
+        "bytes.",
+    ];
     matches!(warning, KeyWarning::Unknown { key, .. } if starts.iter().any(|start| key.starts_with(start)))
 }
 
@@ -160,8 +177,13 @@ fn is_misspelled(warning: &KeyWarning) -> bool {
 fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     let mut stored = Configs::clone(&view.stored);
     if let Some(first) = request.settings.iter().find(|it| is_client_key(&it.name)) {
-        if view.version != 0 && request.settings.iter().all(|it| !it.name.contains("bootstrap") && !it.name.contains("broker.list")) {
-            return Err(invalid(format!("`{}` is not a key of a mirror: replace the client's keys together, with --source", first.name)));
+        if view.version != 0
+            && request.settings.iter().all(|it| !it.name.contains("bootstrap") && !it.name.contains("broker.list"))
+        {
+            return Err(invalid(format!(
+                "`{}` is not a key of a mirror: replace the client's keys together, with --source",
+                first.name
+            )));
         }
         stored.retain(|name, _| !is_client_key(name));
     }
@@ -186,7 +208,11 @@ async fn check_read_rights(source: &mut Source, topics: &SourceTopics, plan: &mu
     }
 }
 
-fn added(topic: &wire::mirror_update::Topic, ends: &BTreeMap<super::Key, i64>, truncated: &BTreeMap<Str, i64>) -> Topic {
+fn added(
+    topic: &wire::mirror_update::Topic,
+    ends: &BTreeMap<super::Key, i64>,
+    truncated: &BTreeMap<Str, i64>,
+) -> Topic {
     let partitions = (0..topic.partition_count).map(|partition_index| {
         let source_end_offset = ends.get(&(topic.name.clone(), partition_index)).copied().unwrap_or(-1);
         Partition { partition_index, source_end_offset, ..Partition::default() }
@@ -205,7 +231,9 @@ fn added(topic: &wire::mirror_update::Topic, ends: &BTreeMap<super::Key, i64>, t
 fn deletion(view: &View) -> Result<MirrorUpdate> {
     if let Some(topic) = view.topics.values().find(|it| it.stored.state() != TopicState::Stopped) {
         let (topic, mirror) = (&topic.image.name, &view.name);
-        return Err(invalid(format!("topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first")));
+        return Err(invalid(format!(
+            "topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first"
+        )));
     }
     Ok(of_topics(view.topics.values().map(|it| it.update(vec![removal(key::MIRROR)])).collect()))
 }

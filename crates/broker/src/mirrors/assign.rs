@@ -47,10 +47,12 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             match source.metadata(Some(&names)).await {
                 Ok(topics) => {
                     let routes = route(&led, &source, topics, &trouble);
-                    fetchers.retain(|address, it| !it.ended.is_cancelled() && routes.get(address) == Some(&it.partitions));
+                    fetchers
+                        .retain(|address, it| !it.ended.is_cancelled() && routes.get(address) == Some(&it.partitions));
                     for (address, partitions) in routes {
                         fetchers.entry(address.clone()).or_insert_with(|| {
-                            let fetcher = Fetcher::new(&mirrors, &running, source.fork(), address, &partitions, &trouble);
+                            let fetcher =
+                                Fetcher::new(&mirrors, &running, source.fork(), address, &partitions, &trouble);
                             let ended = CancellationToken::new();
                             mirrors.spawn(&ended, Box::pin(fetcher.run(ended.clone())));
                             Started { partitions, _stop: ended.clone().drop_guard(), ended }
@@ -97,12 +99,19 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
     led
 }
 
-fn route(led: &[Assigned], source: &Source, mut topics: SourceTopics, trouble: &Notify) -> BTreeMap<Address, Vec<Assigned>> {
+fn route(
+    led: &[Assigned],
+    source: &Source,
+    mut topics: SourceTopics,
+    trouble: &Notify,
+) -> BTreeMap<Address, Vec<Assigned>> {
     topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
     let mut routes: BTreeMap<Address, Vec<Assigned>> = BTreeMap::new();
     for assigned in led {
         match leader_of(assigned, source, &topics) {
-            Ok((leader, source_epoch)) => routes.entry(leader).or_default().push(Assigned { source_epoch, ..assigned.clone() }),
+            Ok((leader, source_epoch)) => {
+                routes.entry(leader).or_default().push(Assigned { source_epoch, ..assigned.clone() })
+            }
             Err(stop) => {
                 assigned.note(&stop);
                 trouble.notify_one();

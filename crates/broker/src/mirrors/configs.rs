@@ -21,10 +21,19 @@ const DEFAULT: i8 = 5;
 /// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps.
 const ALWAYS: &[&str] = &["cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms"];
 /// Copied also from the source brokers' settings, because applications depend on them.
-const INHERITED: &[&str] = &["max.message.bytes", "message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
+const INHERITED: &[&str] =
+    &["max.message.bytes", "message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
 /// The starts of the keys that depend on a cluster's brokers and storage.
-const NEVER: &[&str] =
-    &["min.insync.", "unclean.", "leader.replication.", "follower.replication.", "remote.", "local.", "diskless.", "vltava."];
+const NEVER: &[&str] = &[
+    "min.insync.",
+    "unclean.",
+    "leader.replication.",
+    "follower.replication.",
+    "remote.",
+    "local.",
+    "diskless.",
+    "vltava.",
+];
 
 /// The configs to copy, by topic.
 pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<Str, Result<Configs>>> {
@@ -39,7 +48,10 @@ pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<
         let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
         for result in source.ask(&source.any.clone(), &request).await?.results {
             let checked = source::check(result.error_code, "DescribeConfigs on the topic");
-            found.insert(result.resource_name.detached(), checked.map(|()| result.configs.iter().filter_map(copied).collect()));
+            found.insert(
+                result.resource_name.detached(),
+                checked.map(|()| result.configs.iter().filter_map(copied).collect()),
+            );
         }
     }
     Ok(found)
@@ -49,8 +61,13 @@ fn copied(it: &describe_configs_response::Config) -> Option<(Str, Str)> {
     let (name, value) = (it.name.as_str(), it.value.as_ref()?);
     let is_set = it.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && it.config_source != DEFAULT);
     // Other versions and vendors have keys and values that mean nothing here.
-    let is_valid = || config::validate(Scope::Topic, name, value).and_then(|()| config::check_supported(Scope::Topic, name, value)).is_ok();
-    let is_copied = ALWAYS.contains(&name) || (is_set && !NEVER.iter().any(|start| name.starts_with(start)) && is_valid());
+    let is_valid = || {
+        config::validate(Scope::Topic, name, value)
+            .and_then(|()| config::check_supported(Scope::Topic, name, value))
+            .is_ok()
+    };
+    let is_copied =
+        ALWAYS.contains(&name) || (is_set && !NEVER.iter().any(|start| name.starts_with(start)) && is_valid());
     is_copied.then(|| (it.name.detached(), value.detached()))
 }
 
@@ -59,9 +76,15 @@ pub(super) fn config(name: &str, value: Option<&Str>) -> Config {
 }
 
 /// Adds what has changed at the source. `before` is the topic's state and configs, unless it is new in the mirror.
-pub(super) fn merge(update: &mut Topic, settings: &MirrorSettings, source: &Configs, before: Option<(&MirroredTopic, &Configs)>) {
+pub(super) fn merge(
+    update: &mut Topic,
+    settings: &MirrorSettings,
+    source: &Configs,
+    before: Option<(&MirroredTopic, &Configs)>,
+) {
     let entries = before.iter().flat_map(|it| it.0.entries());
-    let seen: BTreeMap<&str, &Str> = entries.filter_map(|(name, it)| Some((name.strip_prefix(key::COPIED_PREFIX)?, it))).collect();
+    let seen: BTreeMap<&str, &Str> =
+        entries.filter_map(|(name, it)| Some((name.strip_prefix(key::COPIED_PREFIX)?, it))).collect();
     let names: BTreeSet<&str> = source.keys().map(Str::as_str).chain(seen.keys().copied()).collect();
     for name in names {
         let (new, old) = (source.get(name), seen.get(name).copied());

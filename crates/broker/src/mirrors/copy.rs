@@ -43,9 +43,13 @@ fn fail(cause: String) -> Stop {
 }
 
 /// Checks that the source has the topic that was copied so far.
-pub(super) fn check_identity(topic: Option<&metadata_response::Topic>, id: Uuid) -> Result<&metadata_response::Topic, Stop> {
+pub(super) fn check_identity(
+    topic: Option<&metadata_response::Topic>,
+    id: Uuid,
+) -> Result<&metadata_response::Topic, Stop> {
     let Some(topic) = topic.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
-        let message = "the source does not have the topic: keep the copy with `vltava mirrors failover --topics`, or delete it";
+        let message =
+            "the source does not have the topic: keep the copy with `vltava mirrors failover --topics`, or delete it";
         return Err(Stop::Retry(message.into()));
     };
     source::check(topic.error_code, "Read on the topic")?;
@@ -152,7 +156,17 @@ impl Assigned {
     ) -> Assigned {
         let (first_local_epoch, source_topic_id) = (stored.first_local_epoch(), stored.source_topic_id());
         let (source_epoch, tombstone_ms) = (NO_EPOCH, tombstone_ms(stored));
-        Assigned { key, partition, topic, epoch, source_epoch, first_local_epoch, source_topic_id, tombstone_ms, progress }
+        Assigned {
+            key,
+            partition,
+            topic,
+            epoch,
+            source_epoch,
+            first_local_epoch,
+            source_topic_id,
+            tombstone_ms,
+            progress,
+        }
     }
 
     pub(super) fn note(&self, stop: &Stop) {
@@ -198,7 +212,8 @@ impl Cursor {
     }
 
     pub(super) fn position(&self) -> Position {
-        let last_epoch = self.assigned.partition.log().latest_epoch().filter(|_| self.starts_at.is_none() && self.end > 0);
+        let last_epoch =
+            self.assigned.partition.log().latest_epoch().filter(|_| self.starts_at.is_none() && self.end > 0);
         Position {
             leader_epoch: self.assigned.source_epoch,
             fetch_offset: self.starts_at.unwrap_or(self.end - Offset::from(self.unverified.is_some())),
@@ -228,7 +243,10 @@ impl Cursor {
             (self.starts_at, self.unverified) = (Some(start), None);
             Ok(())
         } else {
-            Err(Stop::Retry(format!("the source returned OFFSET_OUT_OF_RANGE for offset {}; if that persists, {REMEDY}", self.end).into()))
+            Err(Stop::Retry(
+                format!("the source returned OFFSET_OUT_OF_RANGE for offset {}; if that persists, {REMEDY}", self.end)
+                    .into(),
+            ))
         }
     }
 
@@ -246,7 +264,9 @@ impl Cursor {
         let (batches, count) = self.select(round, records)?;
         if fetched.high_watermark < self.end {
             let (own, source) = (self.end, fetched.high_watermark);
-            return Err(Stop::Retry(format!("the source ends at offset {source} and the copy at {own}; if that persists, {REMEDY}").into()));
+            return Err(Stop::Retry(
+                format!("the source ends at offset {source} and the copy at {own}; if that persists, {REMEDY}").into(),
+            ));
         }
         if !batches.records.is_empty() || batches.restart_at.is_some() {
             self.append(round, &batches)?;
@@ -268,7 +288,11 @@ impl Cursor {
             let (header, size) = match batch {
                 Ok(batch) => (*batch.header(), batch.bytes().len()),
                 Err(BatchError::Incomplete { .. }) => break,
-                Err(error) => return Err(Stop::Retry(format!("the source sent a corrupt batch at offset {next}: {error}").into())),
+                Err(error) => {
+                    return Err(Stop::Retry(
+                        format!("the source sent a corrupt batch at offset {next}: {error}").into(),
+                    ));
+                }
             };
             // Some sources start their response before the batch that has the fetch offset.
             if bytes.is_empty() && header.next_offset() <= next {
@@ -326,7 +350,8 @@ impl Cursor {
 
     fn append(&mut self, round: &Round<'_>, batches: &SourceBatches) -> Result<(), Stop> {
         let Assigned { partition, epoch, .. } = &self.assigned;
-        let directory = round.directories.at(partition.directory()).ok_or_else(|| Stop::Retry("the log is offline".into()))?;
+        let directory =
+            round.directories.at(partition.directory()).ok_or_else(|| Stop::Retry("the log is offline".into()))?;
         let appended = partition.append_mirrored(*epoch, directory, batches);
         appended.map_err(|error| Stop::Retry(format!("cannot append the source's batches: {error}").into()))?;
         self.end = batches.to;

@@ -15,7 +15,9 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
         name: view.name.clone(),
         state: view.state().into(),
         source_cluster_id: view.stored.get(key::SOURCE_CLUSTER).cloned().unwrap_or_default(),
-        settings: shown.map(|(name, value)| Setting { value: settings::shown(&name, &value).into(), name, ..Setting::default() }).collect(),
+        settings: shown
+            .map(|(name, value)| Setting { value: settings::shown(&name, &value).into(), name, ..Setting::default() })
+            .collect(),
         problems: status.errors.iter().map(|it| &it.message).chain(&status.problems).cloned().collect(),
         sync_age_ms,
         group_count,
@@ -28,26 +30,44 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
     let (stored, keys) = (&topic.stored, topic.keys());
     let leaders: Vec<_> = keys.iter().map(|key| status.leaders.get(key)).collect();
     let is_stopped = stored.state() == TopicState::Stopped;
-    let [common_ends, source_ends, aborted] = [key::COMMON_ENDS, key::SOURCE_ENDS, key::ABORTED].map(|key| stored.offsets(key));
+    let [common_ends, source_ends, aborted] =
+        [key::COMMON_ENDS, key::SOURCE_ENDS, key::ABORTED].map(|key| stored.offsets(key));
     let at = |values: &[Offset], index: usize| values.get(index).copied().unwrap_or(NO_OFFSET);
     // Partitions that were added after the switch were never mirrored.
-    let partitions = keys.iter().enumerate().take(if is_stopped { common_ends.len() } else { keys.len() }).map(|(index, key)| Partition {
-        partition_index: key.1,
-        end_offset: if is_stopped { at(&common_ends, index) } else { leaders[index].map_or(NO_OFFSET, |it| it.high_watermark) },
-        source_end_offset: status.source_ends.get(key).copied().unwrap_or(NO_OFFSET).max(at(&source_ends, index)),
-        aborted_transactions: at(&aborted, index).max(0),
-        ..Partition::default()
-    });
+    let partitions =
+        keys.iter().enumerate().take(if is_stopped { common_ends.len() } else { keys.len() }).map(|(index, key)| {
+            Partition {
+                partition_index: key.1,
+                end_offset: if is_stopped {
+                    at(&common_ends, index)
+                } else {
+                    leaders[index].map_or(NO_OFFSET, |it| it.high_watermark)
+                },
+                source_end_offset: status
+                    .source_ends
+                    .get(key)
+                    .copied()
+                    .unwrap_or(NO_OFFSET)
+                    .max(at(&source_ends, index)),
+                aborted_transactions: at(&aborted, index).max(0),
+                ..Partition::default()
+            }
+        });
     let partitions: Vec<_> = partitions.collect();
-    let lag = |it: &Partition| (it.end_offset.min(it.source_end_offset) >= 0).then(|| (it.source_end_offset - it.end_offset).max(0));
-    let lag_ms = leaders.iter().try_fold(0, |most, it| it.map(|it| it.lag_ms).filter(|ms| *ms >= 0).map(|ms| ms.max(most)));
+    let lag = |it: &Partition| {
+        (it.end_offset.min(it.source_end_offset) >= 0).then(|| (it.source_end_offset - it.end_offset).max(0))
+    };
+    let lag_ms =
+        leaders.iter().try_fold(0, |most, it| it.map(|it| it.lag_ms).filter(|ms| *ms >= 0).map(|ms| ms.max(most)));
     let troubled = leaders.iter().flatten().filter(|it| !it.error.is_empty()).min_by_key(|it| !it.has_failed);
     let error = troubled.map(|it| Str::from(format!("partition {}: {}", it.partition, it.error)));
     let (state, error) = match stored.state() {
         TopicState::Mirroring if troubled.is_some_and(|it| it.has_failed) => (TopicState::Failed.name(), error),
         TopicState::Mirroring if mirror_state == PAUSED => (PAUSED, None),
         TopicState::Mirroring if error.is_some() => ("stalled", error),
-        TopicState::Mirroring if leaders.contains(&None) => ("stalled", Some("a partition has no leader: run `vltava cluster health`".into())),
+        TopicState::Mirroring if leaders.contains(&None) => {
+            ("stalled", Some("a partition has no leader: run `vltava cluster health`".into()))
+        }
         state => (state.name(), Some(stored.text(key::ERROR).into())),
     };
     Topic {

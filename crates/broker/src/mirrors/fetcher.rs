@@ -170,7 +170,12 @@ impl Fetcher {
                 ..Default::default()
             });
             let first = of(of_topic[0].0);
-            Topic { topic: first.key.0.clone(), topic_id: first.source_topic_id, partitions: partitions.collect(), ..Default::default() }
+            Topic {
+                topic: first.key.0.clone(),
+                topic_id: first.source_topic_id,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
         });
         let forgotten = fetch.forgotten.iter().map(|index| of(*index)).map(|it| ForgottenTopicsData {
             topic: it.key.0.clone(),
@@ -179,7 +184,8 @@ impl Fetcher {
             ..Default::default()
         });
         let by_memory = self.memory_bytes / self.mirrors.fetchers.load(Ordering::Relaxed).max(1) as i64;
-        let by_rate = Some(self.source.settings.bytes_per_second).filter(|rate| *rate > 0).map_or(MAX_BYTES, |rate| rate / 4);
+        let by_rate =
+            Some(self.source.settings.bytes_per_second).filter(|rate| *rate > 0).map_or(MAX_BYTES, |rate| rate / 4);
         let max_wait = self.session.deadline().map_or(MAX_WAIT, |due| due.saturating_sub(now).min(MAX_WAIT));
         FetchRequest {
             max_wait_ms: max_wait.as_millis().max(1) as i32,
@@ -199,7 +205,8 @@ impl Fetcher {
         let round = Round { settings: &settings, directories: &mirrors.parts.logs.directories, sent_ms };
         let (mut bytes, mut out_of_range) = (0, Vec::new());
         for topic in &response.responses {
-            let name = self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic).clone();
+            let name =
+                self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic).clone();
             for fetched in &topic.partitions {
                 let wanted = (&name, fetched.partition_index);
                 let found = self.cursors.binary_search_by(|it| (&it.assigned.key.0, it.assigned.key.1).cmp(&wanted));
@@ -222,8 +229,11 @@ impl Fetcher {
 
     async fn move_into_range(&mut self, mut indexes: Vec<usize>) -> Result<()> {
         indexes.sort_unstable();
-        let partitions: Vec<_> =
-            indexes.iter().map(|index| &self.cursors[*index].assigned).map(|it| (it.key.clone(), it.source_epoch)).collect();
+        let partitions: Vec<_> = indexes
+            .iter()
+            .map(|index| &self.cursors[*index].assigned)
+            .map(|it| (it.key.clone(), it.source_epoch))
+            .collect();
         let starts = self.source.list_offsets(&self.address, &partitions, EARLIEST).await?;
         let ends = self.source.list_offsets(&self.address, &partitions, LATEST).await?;
         for (index, (key, _)) in indexes.into_iter().zip(partitions) {

@@ -62,7 +62,13 @@ impl Gathered {
 }
 
 pub(super) fn task(view: &View, kind: &'static str, topics: Vec<Str>) -> MirrorTask {
-    MirrorTask { kind: Str::from_static(kind), mirror: view.name.clone(), version: view.version, topics, ..Default::default() }
+    MirrorTask {
+        kind: Str::from_static(kind),
+        mirror: view.name.clone(),
+        version: view.version,
+        topics,
+        ..Default::default()
+    }
 }
 
 impl Mirrors {
@@ -93,7 +99,9 @@ impl Mirrors {
             match tasks::timeout(timeout, self.exchange(node, task)).await.unwrap_or(Err(PeerError::TimedOut)) {
                 Ok(Some(report)) if report.error_code == 0 => Ok(report),
                 Ok(Some(report)) => Err(Refusal::new(ErrorCode::from_code(report.error_code), report.error_message)),
-                Ok(None) => Err(invalid(format!("broker {node} does not support mirrors: upgrade all nodes to this Vltava"))),
+                Ok(None) => {
+                    Err(invalid(format!("broker {node} does not support mirrors: upgrade all nodes to this Vltava")))
+                }
                 Err(error) => Err(unavailable(format!("cannot reach broker {node}: {error}"))),
             }
         })

@@ -93,11 +93,18 @@ impl Mirrors {
     }
 
     /// Sets `committed_end` for each partition whose whole log is safe.
-    async fn commit_logs(&self, task: &MirrorTask, running: &Running, mut led: Vec<Arc<Partition>>) -> Result<Vec<Replica>> {
+    async fn commit_logs(
+        &self,
+        task: &MirrorTask,
+        running: &Running,
+        mut led: Vec<Arc<Partition>>,
+    ) -> Result<Vec<Replica>> {
         self.check_current(task)?;
         led.retain(|partition| partition.is_leader());
         let (seals, now_ms) = (task.kind == SEAL, self.now_ms());
-        let write = move || led.into_iter().map(|it| (if seals { it.seal_mirrored() } else { whole_log(&it, now_ms) }, it)).collect();
+        let write = move || {
+            led.into_iter().map(|it| (if seals { it.seal_mirrored() } else { whole_log(&it, now_ms) }, it)).collect()
+        };
         let written: Vec<(Written, Arc<Partition>)> =
             self.parts.background.blocking(write).await.map_err(|_| unavailable("a broker is stopping"))?;
         for (written, partition) in &written {
@@ -130,7 +137,10 @@ impl Mirrors {
             }
             let mut by_topic: BTreeMap<Str, (i64, i64, u32)> = BTreeMap::new();
             for ((topic, number), (id, progress)) in running.progress.lock().iter() {
-                let Some(partition) = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number)) else { continue };
+                let Some(partition) = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number))
+                else {
+                    continue;
+                };
                 let (progress, (records, ms, stalled)) = (progress.lock(), by_topic.entry(topic.clone()).or_default());
                 *records = records.saturating_add((progress.source_end - partition.high_watermark()).max(0));
                 *ms = progress.lag_ms(partition.log_end(), self.now_ms()).max(*ms);
@@ -153,6 +163,7 @@ fn whole_log(partition: &Partition, now_ms: i64) -> Written {
 
 /// A follower that has not fetched from this leader yet may still have further mirrored batches.
 fn has_equal_isr(partition: &Partition, end: Offset) -> bool {
-    let is_equal = partition.as_leader(|it| it.followers().iter().all(|f| f.log_end >= end || !it.in_sync().contains(&f.node)));
+    let is_equal =
+        partition.as_leader(|it| it.followers().iter().all(|f| f.log_end >= end || !it.in_sync().contains(&f.node)));
     is_equal.unwrap_or(false)
 }

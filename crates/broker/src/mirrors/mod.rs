@@ -154,7 +154,9 @@ impl Mirrors {
         let source = loop {
             match self.source(&running.name, &stored) {
                 Ok(source) => break source,
-                Err(error) => running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()]),
+                Err(error) => {
+                    running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()])
+                }
             }
             tasks::sleep(SETTINGS_BACKOFF).await;
         };
@@ -214,7 +216,9 @@ impl Mirrors {
         match self.parts.controller.ask(Command::UpdateMirror(Box::new(update))).await {
             Ok(Answer::NoOp(result)) => result?,
             Err(ErrorCode::UnsupportedVersion) => {
-                return Err(invalid("the active controller does not support mirrors: upgrade all nodes to this Vltava"));
+                return Err(invalid(
+                    "the active controller does not support mirrors: upgrade all nodes to this Vltava",
+                ));
             }
             _ => return Err(unavailable("the active controller did not respond: run `vltava cluster health`")),
         }
@@ -222,7 +226,9 @@ impl Mirrors {
             return Ok(());
         }
         let is_applied = self.parts.logs.cluster.wait_for(|image| image.mirror_version(&view.name) != view.version);
-        tasks::timeout(METADATA_TIMEOUT, is_applied).await.ok_or_else(|| unavailable("this broker's metadata is behind"))?;
+        tasks::timeout(METADATA_TIMEOUT, is_applied)
+            .await
+            .ok_or_else(|| unavailable("this broker's metadata is behind"))?;
         // If another change has followed already, the caller's next one is rejected.
         *view = View { version: new_version, ..self.view(&view.name) };
         Ok(())

@@ -43,7 +43,12 @@ type Pending = Vec<(Str, std::result::Result<Asked<GroupCoordinator>, ErrorCode>
 
 impl Mirrors {
     /// Sends the offsets to the groups' coordinators. Returns the problems of single groups.
-    pub(super) async fn copy_offsets(&self, view: &mut View, kind: &'static str, groups: Vec<Group>) -> Result<Gathered> {
+    pub(super) async fn copy_offsets(
+        &self,
+        view: &mut View,
+        kind: &'static str,
+        groups: Vec<Group>,
+    ) -> Result<Gathered> {
         if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
             self.update(view, of_topics(vec![self.offsets_topic()])).await?;
         }
@@ -52,7 +57,9 @@ impl Mirrors {
         for group in groups {
             match view.image.leader_of(CONSUMER_OFFSETS, partition_of(&group.group_id, count)) {
                 Some(node) => by_coordinator.entry(node).or_default().push(group),
-                None => reports.problems.push(format!("group {} has no coordinator: run `vltava cluster health`", group.group_id).into()),
+                None => reports
+                    .problems
+                    .push(format!("group {} has no coordinator: run `vltava cluster health`", group.group_id).into()),
             }
         }
         for (node, groups) in by_coordinator {
@@ -122,21 +129,30 @@ impl Mirrors {
 
     pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
         self.check_current(task)?;
-        let (refresh_before_ms, mut pending, mut report) = (self.refresh_before_ms(), Pending::new(), MirrorReport::default());
+        let (refresh_before_ms, mut pending, mut report) =
+            (self.refresh_before_ms(), Pending::new(), MirrorReport::default());
         for Group { group_id: id, is_active, commits, .. } in &task.groups {
             let Some(local) = self.local_group(id) else {
                 pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
                 continue;
             };
-            let (taken, left): (Vec<_>, Vec<_>) =
-                commits.iter().cloned().partition(|it| !local.has_members && local.takes(it, *is_active, refresh_before_ms));
+            let (taken, left): (Vec<_>, Vec<_>) = commits
+                .iter()
+                .cloned()
+                .partition(|it| !local.has_members && local.takes(it, *is_active, refresh_before_ms));
             self.begin_commit(id, &taken, &mut pending);
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
             if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) < Some(it.offset)) {
-                report.problems.push(format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them").into());
+                report.problems.push(
+                    format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them")
+                        .into(),
+                );
             } else if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) > Some(it.offset)) {
-                report.notes.push(format!("group {id} has read {topic} further here than at the source, and keeps its offsets").into());
+                report.notes.push(
+                    format!("group {id} has read {topic} further here than at the source, and keeps its offsets")
+                        .into(),
+                );
             }
         }
         report.problems.extend(finish_commits(pending).await);
@@ -148,20 +164,24 @@ impl Mirrors {
         if self.parts.groups.is_loading() {
             return Err(unavailable("waiting for the group coordinators"));
         }
-        let ranges: BTreeMap<Key, &Range> = task.ranges.iter().map(|it| ((it.topic.clone(), it.partition), it)).collect();
+        let ranges: BTreeMap<Key, &Range> =
+            task.ranges.iter().map(|it| ((it.topic.clone(), it.partition), it)).collect();
         let (refresh_before_ms, mut pending) = (self.refresh_before_ms(), Pending::new());
         for id in self.group_ids() {
             let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
             let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
                 let offset = ranges.get(key).map(|range| own.offset.max(range.start_offset).min(range.end_offset))?;
-                let is_old = !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
+                let is_old =
+                    !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
                 (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))
             });
             let commits: Vec<_> = outside.collect();
             if !local.has_members {
                 self.begin_commit(&id, &commits, &mut pending);
             } else if task.kind == REWIND && !commits.is_empty() {
-                return Err(unavailable(format!("group {id} has read truncated records: stop its members in this cluster")));
+                return Err(unavailable(format!(
+                    "group {id} has read truncated records: stop its members in this cluster"
+                )));
             }
         }
         finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
@@ -200,7 +220,9 @@ async fn finish_commits(pending: Pending) -> Vec<Str> {
     for (id, asked) in pending {
         let error = match asked {
             Ok(asked) => match asked.answer().await {
-                Answer::CommitOffsets(topics) => topics.iter().flat_map(|it| &it.partitions).map(|it| it.error).find(|it| !it.is_none()),
+                Answer::CommitOffsets(topics) => {
+                    topics.iter().flat_map(|it| &it.partitions).map(|it| it.error).find(|it| !it.is_none())
+                }
                 Answer::Done(code) => Some(code),
                 _ => Some(ErrorCode::UnknownServerError),
             },

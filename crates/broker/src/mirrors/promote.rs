@@ -38,13 +38,21 @@ impl Selection {
 }
 
 impl Mirrors {
-    pub(super) async fn switch(&self, mut view: View, request: &MirrorRequest, is_planned: bool) -> Result<MirrorResponse> {
-        let selection = Selection(Some(&request.topics).filter(|it| !it.is_empty()).map(|it| Patterns::parse("--topics", it)).transpose()?);
+    pub(super) async fn switch(
+        &self,
+        mut view: View,
+        request: &MirrorRequest,
+        is_planned: bool,
+    ) -> Result<MirrorResponse> {
+        let selection = Selection(
+            Some(&request.topics).filter(|it| !it.is_empty()).map(|it| Patterns::parse("--topics", it)).transpose()?,
+        );
         if selection.0.is_some() && !view.topics.keys().any(|name| selection.includes(name)) {
             return Err(invalid(format!("no topic of mirror {} matches `{}`", view.name, request.topics)));
         }
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
-        let (mut response, stops_mirror) = (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
+        let (mut response, stops_mirror) =
+            (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
         if stops_mirror || !selection.pending(&view).is_empty() {
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
@@ -59,21 +67,29 @@ impl Mirrors {
             self.update(&mut view, update).await?;
         }
         let names: Vec<Str> = view.topics.keys().filter(|name| selection.includes(name)).cloned().collect();
-        let are_writable = self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
+        let are_writable =
+            self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
         let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
         // A broker reports only when it has the same metadata, and so accepts writes.
         let view = self.view(&view.name);
         let mut status = self.status(&view).await;
         response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
         if !is_done {
-            response.blockers.push(status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()));
+            response.blockers.push(
+                status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()),
+            );
         } else if let Some(source) = &mut source {
             // Nothing fences the source, so a producer may have written after the last check.
             let topics = source.metadata(Some(&names)).await.unwrap_or_default();
             let ends = source.end_offsets(&same_topics(&view, &topics)).await;
             let mut keys = names.iter().filter_map(|name| view.topics.get(name)).flat_map(LocalTopic::keys);
             if let Some((topic, number)) = keys.find(|key| !ends.contains_key(key)) {
-                response.notes.push(format!("cannot check {topic}-{number} for late writes at the source: run `vltava cluster health` later").into());
+                response.notes.push(
+                    format!(
+                        "cannot check {topic}-{number} for late writes at the source: run `vltava cluster health` later"
+                    )
+                    .into(),
+                );
             }
             status.source_ends.extend(ends);
         }
@@ -85,7 +101,11 @@ impl Mirrors {
             let described = describe_topic(topic, "", status);
             let ends: Vec<Offset> = described.partitions.iter().map(|it| it.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
-            entries.extend([entry(key::LAG_MS, described.lag_ms), entry(key::COMPLETE_MS, self.now_ms()), removal(key::ERROR)]);
+            entries.extend([
+                entry(key::LAG_MS, described.lag_ms),
+                entry(key::COMPLETE_MS, self.now_ms()),
+                removal(key::ERROR),
+            ]);
             topic.enter(TopicState::Stopping, entries)
         });
         of_topics(updates.collect())
@@ -116,7 +136,10 @@ impl Mirrors {
                 return Err(invalid(format!("topic {} has failed: {}", described.name, described.error)));
             }
             let reason = match described.state == TopicState::Mirroring.name() {
-                true => topic.keys().iter().find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
+                true => topic
+                    .keys()
+                    .iter()
+                    .find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
                 false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
             };
             blockers.extend(reason.map(Str::from));
@@ -131,7 +154,10 @@ impl Mirrors {
             let deleted = |key: &Key| Some((status.leaders.get(key)?.log_start_offset - starts.get(key)?).max(0));
             if let count @ 1.. = topic.keys().iter().filter_map(deleted).sum::<i64>() {
                 let name = &topic.image.name;
-                response.notes.push(format!("retention has deleted {count} old records of {name} here that the source still has").into());
+                response.notes.push(
+                    format!("retention has deleted {count} old records of {name} here that the source still has")
+                        .into(),
+                );
             }
         }
         if response.blockers.is_empty() && !request.dry_run {
@@ -140,8 +166,12 @@ impl Mirrors {
             response.blockers.extend(copied.problems);
             response.blockers.extend(self.flush(view, &pending, &ends).await);
             // A consumer that assigns its own partitions is no member of its group.
-            if source_groups::read(source, &ends, true).await.groups != groups || source.end_offsets(&topics).await != ends {
-                response.blockers.push("the source still receives records or offsets: stop its producers and consumers".into());
+            if source_groups::read(source, &ends, true).await.groups != groups
+                || source.end_offsets(&topics).await != ends
+            {
+                response
+                    .blockers
+                    .push("the source still receives records or offsets: stop its producers and consumers".into());
             }
         }
         Ok(status)
@@ -160,7 +190,9 @@ impl Mirrors {
         response.notes.extend(found.notes);
         response.blockers.extend(found.problems);
         for id in found.groups.iter().filter(|it| it.is_active).map(|it| &it.group_id) {
-            response.blockers.push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
+            response
+                .blockers
+                .push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
         }
         for id in self.gather(view, &task(view, GROUPS, names_of(topics))).await.complete()?.group_ids {
             if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
@@ -174,7 +206,8 @@ impl Mirrors {
     /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
     async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
         let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
-        let (key, _) = ends.iter().find(|(key, end)| flushed.leaders.get(*key).is_none_or(|it| it.committed_end != **end))?;
+        let (key, _) =
+            ends.iter().find(|(key, end)| flushed.leaders.get(*key).is_none_or(|it| it.committed_end != **end))?;
         let reason = flushed.leaders.get(key).map_or("no leader has responded", |it| it.error.as_str());
         Some(format!("{}-{} is not durable here yet: {reason}", key.0, key.1).into())
     }
@@ -188,7 +221,9 @@ fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, qui
         Some((end, it)) if it.log_end_offset != end || it.idle_ms < quiet_ms => {
             "has not been idle at the source for long enough: stop its producers".to_owned()
         }
-        Some((end, it)) if it.last_stable_offset < end => "has an open transaction: let it end at the source".to_owned(),
+        Some((end, it)) if it.last_stable_offset < end => {
+            "has an open transaction: let it end at the source".to_owned()
+        }
         Some(_) => return None,
     };
     Some(format!("{}-{} {reason}", key.0, key.1))

@@ -52,7 +52,8 @@ impl Patterns {
         });
         let anchored = patterns.map(str::trim).filter(|it| !it.is_empty()).map(|it| format!("^(?s:{it})$"));
         let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
-        set.map(Patterns).map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
+        set.map(Patterns)
+            .map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
@@ -87,7 +88,8 @@ impl MirrorSettings {
             let default = KEYS.iter().find(|it| it.0 == key).map_or("", |it| it.1);
             stored.get(key).map_or(default, |value| value.trim())
         };
-        let wrong = |key: &str, expected: &str| invalid(format!("{key} cannot be `{}`: expected {expected}", text(key)));
+        let wrong =
+            |key: &str, expected: &str| invalid(format!("{key} cannot be `{}`: expected {expected}", text(key)));
         let patterns = |key: &str| Patterns::parse(key, text(key));
         let flag = |key: &str| text(key).to_ascii_lowercase().parse::<bool>().map_err(|_| wrong(key, "true or false"));
         let number = |key: &str, range: RangeInclusive<i64>| {
@@ -147,11 +149,14 @@ fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) 
         ("ssl.key.location", client.ssl_key_location.clone()),
         ("sasl.oauthbearer.token.endpoint.url", client.sasl_token_endpoint.clone()),
     ];
-    let modules = stored.get("sasl.jaas.config").into_iter().flat_map(|text| LoginModule::parse(text.trim()).unwrap_or_default());
+    let modules =
+        stored.get("sasl.jaas.config").into_iter().flat_map(|text| LoginModule::parse(text.trim()).unwrap_or_default());
     let files = modules.flat_map(|module| module.options).filter(|(name, _)| name.ends_with(".location"));
     used.extend(files.map(|(_, path)| ("a location in sasl.jaas.config", Some(path))));
     match used.iter().find(|(_, value)| value.as_ref().is_some_and(|value| !allowed.contains(value))) {
-        Some((key, _)) => Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker"))),
+        Some((key, _)) => {
+            Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker")))
+        }
         None => Ok(()),
     }
 }
@@ -184,7 +189,8 @@ mod tests {
 
     #[test]
     fn patterns_match_whole_names() {
-        let settings = parse(&[("topics.include", "a{1,2}, orders.*|b,__.*"), ("topics.exclude", ".*-old")], &[]).unwrap();
+        let settings =
+            parse(&[("topics.include", "a{1,2}, orders.*|b,__.*"), ("topics.exclude", ".*-old")], &[]).unwrap();
         let names = ["aa", "aaa", "orders", "xorders", "orders-old", "b", "ab", "_schemas", "__consumer_offsets"];
         let selected: Vec<_> = names.into_iter().filter(|name| settings.selects_topic(name)).collect();
         assert_eq!(selected, ["aa", "orders", "b", "_schemas"]);
@@ -194,9 +200,14 @@ mod tests {
     #[test]
     fn files_and_urls_must_be_listed_by_the_broker() {
         let jaas = r#"x.LoginModule required ssl.keystore.location="/listed";"#;
-        let keys = ["ssl.truststore.location", "ssl.ca.location", "ssl.key.location", "sasl.oauthbearer.token.endpoint.url"];
+        let keys =
+            ["ssl.truststore.location", "ssl.ca.location", "ssl.key.location", "sasl.oauthbearer.token.endpoint.url"];
         for pair in keys.map(|key| (key, "/listed")).into_iter().chain([("sasl.jaas.config", jaas)]) {
-            assert!(parse(&[pair, ("security.protocol", "SSL")], &[]).is_err_and(|error| error.message.contains(ALLOWED_LOCATIONS)), "{pair:?}");
+            assert!(
+                parse(&[pair, ("security.protocol", "SSL")], &[])
+                    .is_err_and(|error| error.message.contains(ALLOWED_LOCATIONS)),
+                "{pair:?}"
+            );
             assert!(parse(&[pair], &["/listed".to_owned()]).is_ok(), "{pair:?}");
         }
     }

@@ -37,9 +37,10 @@ pub(super) struct Source {
 pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
     match error {
         PeerError::Misconfigured(reason) => super::invalid(format!("the source: {reason}")),
-        PeerError::Unsupported(api) => {
-            Refusal::new(ErrorCode::UnsupportedVersion, format!("the source does not support {api}: it must be Kafka 2.8 or later"))
-        }
+        PeerError::Unsupported(api) => Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            format!("the source does not support {api}: it must be Kafka 2.8 or later"),
+        ),
         PeerError::Unreachable(reason) => unavailable(format!("cannot reach the source: {reason}")),
         error => unavailable(format!("cannot reach the source at {address}: {error}")),
     }
@@ -129,7 +130,9 @@ impl Source {
             match self.ask(&self.any.clone(), &request).await {
                 Ok(response) => {
                     let brokers = response.brokers.iter();
-                    self.brokers = brokers.map(|it| (it.node_id, Address { host: it.host.detached(), port: it.port as u16 })).collect();
+                    self.brokers = brokers
+                        .map(|it| (it.node_id, Address { host: it.host.detached(), port: it.port as u16 }))
+                        .collect();
                     self.idle.retain(|address, _| addresses.contains(address));
                     return Ok(response.topics.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect());
                 }
@@ -176,7 +179,8 @@ impl Source {
         let response = self.ask(leader, &list_offsets_request(partitions, timestamp)).await?;
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
-            let (name, found) = (topic.name.detached(), topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0));
+            let (name, found) =
+                (topic.name.detached(), topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0));
             offsets.extend(found.map(|it| ((name.clone(), it.partition_index), it.offset)));
         }
         Ok(offsets)
@@ -197,7 +201,11 @@ fn list_offsets_request(partitions: &[(Key, LeaderEpoch)], timestamp: i64) -> Li
             timestamp,
             ..Default::default()
         });
-        list_offsets_request::Topic { name: of_topic[0].0.0.clone(), partitions: partitions.collect(), ..Default::default() }
+        list_offsets_request::Topic {
+            name: of_topic[0].0.0.clone(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
     });
     let timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
     ListOffsetsRequest { replica_id: NO_NODE, topics: topics.collect(), timeout_ms, ..Default::default() }

@@ -40,7 +40,10 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
         }
     }
     if found.listed.is_empty() && found.problems.is_empty() {
-        found.notes.push("the source shows no group: if it has consumers, grant the mirror's principal Describe on their groups".into());
+        found.notes.push(
+            "the source shows no group: if it has consumers, grant the mirror's principal Describe on their groups"
+                .into(),
+        );
     }
     found
 }
@@ -68,18 +71,29 @@ async fn read_broker(
     listed.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     found.listed.extend(listed.groups.iter().map(|it| it.group_id.clone()));
     for id in listed.groups.extract_if(.., |it| it.protocol_type == "share").map(|it| it.group_id) {
-        found.notes.push(format!("the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`").into());
+        found.notes.push(
+            format!(
+                "the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`"
+            )
+            .into(),
+        );
     }
     let mut connection = source.connect(address).await?;
     for groups in listed.groups.chunks(GROUPS_AT_ONCE) {
         let ids: Vec<Str> = groups.iter().map(|it| it.group_id.clone()).collect();
         let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, &ids, is_final)).await;
-        let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
+        let responses =
+            responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
         for (group, response) in groups.iter().zip(responses) {
             let is_active = !["Empty", "Dead", ""].contains(&group.group_state.as_str());
             match commits_of(response, ends) {
                 Ok(commits) if commits.is_empty() => {}
-                Ok(commits) => found.groups.push(Group { group_id: group.group_id.clone(), is_active, commits, ..Group::default() }),
+                Ok(commits) => found.groups.push(Group {
+                    group_id: group.group_id.clone(),
+                    is_active,
+                    commits,
+                    ..Group::default()
+                }),
                 Err(error) => found.problems.push(format!("group {}: {}", group.group_id, error.message).into()),
             }
         }
@@ -88,7 +102,11 @@ async fn read_broker(
     Ok(())
 }
 
-async fn fetch(connection: &mut Connection, ids: &[Str], is_final: bool) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
+async fn fetch(
+    connection: &mut Connection,
+    ids: &[Str],
+    is_final: bool,
+) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
     let (version, mut responses) = (connection.version(ApiKey::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
     let require_stable = is_final && version == OFFSET_FETCH_VERSION;
     for id in ids {

@@ -29,7 +29,8 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         let (changed, mut waiting) = (mirrors.next_image(), Vec::new());
         if mirrors.is_coordinator(&mirrors.image()) {
             for state in [TopicState::Stopping, TopicState::Rewinding] {
-                waiting.extend(advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]));
+                waiting
+                    .extend(advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]));
             }
         }
         let is_done = waiting.is_empty();
@@ -92,7 +93,8 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
 }
 
 fn rewound(topic: &LocalTopic, reports: &Gathered) -> Step {
-    let (ends, removes, mut ranges) = (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
+    let (ends, removes, mut ranges) =
+        (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
         let (name, common_end) = (format!("{}-{}", key.0, key.1), ends.get(key.1 as usize).copied().unwrap_or(0));
         for node in &registration.replicas {

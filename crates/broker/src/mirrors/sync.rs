@@ -46,7 +46,12 @@ impl Status {
         report.problems = self.waiting.iter().chain(&self.problems).take(MAX_PROBLEMS).cloned().collect();
         report.sync_age_ms = self.age().map_or(-1, |age| age.as_millis() as i64);
         report.group_count = self.synced.map_or(0, |it| it.1 as i32);
-        let end = |(key, offset): (&Key, &Offset)| SourceEnd { topic: key.0.clone(), partition: key.1, offset: *offset, ..Default::default() };
+        let end = |(key, offset): (&Key, &Offset)| SourceEnd {
+            topic: key.0.clone(),
+            partition: key.1,
+            offset: *offset,
+            ..Default::default()
+        };
         report.source_ends = self.source_ends.iter().map(end).collect();
     }
 }
@@ -91,7 +96,8 @@ async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
     if view.state() != ACTIVE || !running.sync.lock().problems.is_empty() {
         topics.extend(view.topics_in(TopicState::Mirroring));
     }
-    let ranges: Vec<_> = topics.iter().flat_map(LocalTopic::keys).map(|key| super::switch::range(key, 0, Offset::MAX)).collect();
+    let ranges: Vec<_> =
+        topics.iter().flat_map(LocalTopic::keys).map(|key| super::switch::range(key, 0, Offset::MAX)).collect();
     if !ranges.is_empty() {
         // A later round tries again.
         let _ = mirrors.clamp(&view, CLAMP, ranges).await;
@@ -101,7 +107,8 @@ async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
 async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_full: bool) -> Result<Vec<Str>> {
     let mut view = mirrors.view(&running.name);
     let status = mirrors.status(&view).await;
-    let updates: Vec<_> = view.topics_in(TopicState::Mirroring).iter().filter_map(|it| store_progress(it, &status)).collect();
+    let updates: Vec<_> =
+        view.topics_in(TopicState::Mirroring).iter().filter_map(|it| store_progress(it, &status)).collect();
     if !updates.is_empty() {
         mirrors.update(&mut view, of_topics(updates)).await?;
     }
@@ -116,10 +123,13 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
     if view.state() != ACTIVE {
         return Ok(Vec::new());
     }
-    let is_copied = |key: &Key| view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics));
+    let is_copied = |key: &Key| {
+        view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics))
+    };
     let copied: BTreeMap<Key, Offset> =
         status.leaders.iter().filter(|it| is_copied(it.0)).map(|(key, it)| (key.clone(), it.high_watermark)).collect();
-    let mut problems: Vec<Str> = mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
+    let mut problems: Vec<Str> =
+        mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
     let mut found = source_groups::read(source, &copied, false).await;
     let count = found.groups.len();
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, found.groups).await?.problems);
@@ -151,14 +161,21 @@ fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> 
         return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
     }
     let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
-    let is_due = complete_ms - topic.stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(tombstone_ms(&topic.stored)? / 4);
+    let is_due =
+        complete_ms - topic.stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(tombstone_ms(&topic.stored)? / 4);
     is_due.then(|| topic.update(vec![entry(key::COMPLETE_MS, complete_ms)]))
 }
 
 impl Mirrors {
     /// Applies the source's topics, and with `is_full` its configs and ACLs. Returns the problems by topic; those of the
     /// whole mirror have an empty name.
-    pub(super) async fn follow_source(&self, source: &mut Source, view: &mut View, topics: &SourceTopics, is_full: bool) -> Result<Vec<(Str, Str)>> {
+    pub(super) async fn follow_source(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        topics: &SourceTopics,
+        is_full: bool,
+    ) -> Result<Vec<(Str, Str)>> {
         let mut plan = topics::plan(source, view, topics, is_full, self.now_ms()).await?;
         for topic in std::mem::take(&mut plan.conflicts) {
             plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
@@ -169,7 +186,11 @@ impl Mirrors {
             for topic in plan.updates {
                 let name = topic.name.clone();
                 match self.update(view, of_topics(vec![topic])).await {
-                    Err(error) if matches!(error.code, ErrorCode::InvalidUpdateVersion | ErrorCode::BrokerNotAvailable) => return Err(error),
+                    Err(error)
+                        if matches!(error.code, ErrorCode::InvalidUpdateVersion | ErrorCode::BrokerNotAvailable) =>
+                    {
+                        return Err(error);
+                    }
                     result => plan.problems.extend(result.err().map(|error| (name, error.message))),
                 }
             }

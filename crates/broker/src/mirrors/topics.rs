@@ -36,13 +36,21 @@ impl Plan {
 /// The source's topics that the mirror has or selects.
 pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
     let mut topics = source.metadata(None).await?;
-    topics.retain(|name, it| view.topics.contains_key(name) || (!it.is_internal && source.settings.selects_topic(name)));
+    topics
+        .retain(|name, it| view.topics.contains_key(name) || (!it.is_internal && source.settings.selects_topic(name)));
     Ok(topics)
 }
 
 /// Without `all_configs`, only the configs of new topics are read.
-pub(super) async fn plan(source: &mut Source, view: &View, topics: &SourceTopics, all_configs: bool, now_ms: i64) -> Result<Plan> {
-    let is_due = |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
+pub(super) async fn plan(
+    source: &mut Source,
+    view: &View,
+    topics: &SourceTopics,
+    all_configs: bool,
+    now_ms: i64,
+) -> Result<Plan> {
+    let is_due =
+        |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
     let names: Vec<Str> = topics.keys().filter(is_due).cloned().collect();
     let (mut described, mut plan) = (configs::read(source, &names).await?, Plan::default());
     for (name, topic) in topics {
@@ -55,7 +63,9 @@ pub(super) async fn plan(source: &mut Source, view: &View, topics: &SourceTopics
         let configs = source::check(topic.error_code, "Read on the topic").and(configs);
         let configs = configs.and_then(|it| it.ok_or_else(|| unavailable("the source did not return its configs")));
         match (configs, view.image.read_only_topic(name)) {
-            (_, Some(other)) => plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror())),
+            (_, Some(other)) => {
+                plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror()))
+            }
             (Err(error), _) => plan.add_problem(name, &error.message),
             (Ok(configs), None) => {
                 let list = if view.image.topic(name).is_some() { &mut plan.conflicts } else { &mut plan.updates };
@@ -100,7 +110,13 @@ fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &
     update
 }
 
-fn follow(source: &Source, view: &View, local: &LocalTopic, topic: &SourceTopic, configs: Option<&Configs>) -> Option<TopicUpdate> {
+fn follow(
+    source: &Source,
+    view: &View,
+    local: &LocalTopic,
+    topic: &SourceTopic,
+    configs: Option<&Configs>,
+) -> Option<TopicUpdate> {
     match check_identity(Some(topic), local.stored.source_topic_id()) {
         _ if local.stored.state() != TopicState::Mirroring => return None,
         Err(Stop::Fail(reason)) => return Some(local.fail(&reason)),
@@ -118,6 +134,7 @@ fn follow(source: &Source, view: &View, local: &LocalTopic, topic: &SourceTopic,
         configs::merge(&mut update, &source.settings, configs, Some((&local.stored, &own)));
     }
     let partitions = &local.image.partitions;
-    let is_behind = topic.partitions.len() > partitions.len() || partitions.values().any(|it| it.leader_epoch < first_local);
+    let is_behind =
+        topic.partitions.len() > partitions.len() || partitions.values().any(|it| it.leader_epoch < first_local);
     (is_behind || !update.entries.is_empty()).then_some(update)
 }

@@ -37,7 +37,9 @@ impl View {
     pub(super) fn of(image: Arc<ClusterImage>, name: &str) -> View {
         let own = image.mirrored_topics().filter(|(_, stored)| stored.mirror() == name);
         View {
-            topics: own.map(|(topic, stored)| (topic.name.clone(), LocalTopic { image: topic.clone(), stored })).collect(),
+            topics: own
+                .map(|(topic, stored)| (topic.name.clone(), LocalTopic { image: topic.clone(), stored }))
+                .collect(),
             stored: image.configs_of(&settings_resource(name)).cloned().unwrap_or_default(),
             version: image.mirror_version(name),
             name: name.into(),

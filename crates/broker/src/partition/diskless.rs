@@ -124,7 +124,13 @@ impl Partition {
             (Some(mode), Some(state)) => state.mode = mode,
             (Some(mode), state) => {
                 let led = epoch.map(|epoch| Led { released: self.log_end(), ..self.new_run(epoch, None) });
-                *state = Some(Box::new(State { partition: Arc::downgrade(self), mode, max_backlog, led, ..State::default() }));
+                *state = Some(Box::new(State {
+                    partition: Arc::downgrade(self),
+                    mode,
+                    max_backlog,
+                    led,
+                    ..State::default()
+                }));
                 self.context.activity.uploads.needs_backup.notify_one();
             }
         }
@@ -171,7 +177,9 @@ impl Partition {
 
     /// Remote segments hold the records below this offset.
     pub(crate) fn note_tiered_end(&self, end: Offset) {
-        self.with_diskless(|state| state.led.as_mut().filter(|it| it.awaits_tiering <= end).map(|it| it.awaits_tiering = 0));
+        self.with_diskless(|state| {
+            state.led.as_mut().filter(|it| it.awaits_tiering <= end).map(|it| it.awaits_tiering = 0)
+        });
     }
 
     /// Remembers what the leader has reported, for the case that this follower succeeds it.
@@ -201,7 +209,9 @@ impl Partition {
     /// Counts a producer's batch towards the next object, or rejects it if the uploads are too far behind.
     #[inline]
     pub(super) fn admit_upload(&self, bytes: usize) -> Result<(), AppendError> {
-        let Some((mode, limit)) = self.with_diskless(|state| Some((state.mode, state.max_backlog))) else { return Ok(()) };
+        let Some((mode, limit)) = self.with_diskless(|state| Some((state.mode, state.max_backlog))) else {
+            return Ok(());
+        };
         if mode == DirectMode::Never && self.upload_lag() > Some(limit) {
             return Err(AppendError::UploadBacklog);
         }
@@ -281,7 +291,9 @@ impl Partition {
                 led.released = section.next;
                 // A follower that joins the ISR is one section behind the high watermark.
                 let committed = self.high_watermark();
-                while led.references.len() >= MAX_REFERENCES || led.references.front().is_some_and(|it| it.1 < committed) {
+                while led.references.len() >= MAX_REFERENCES
+                    || led.references.front().is_some_and(|it| it.1 < committed)
+                {
                     led.references.pop_front();
                 }
                 led.references.push_back((section.first, section.next, section.reference));

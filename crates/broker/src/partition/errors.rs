@@ -14,13 +14,17 @@ pub(crate) enum AppendError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The topic is a copy that this mirror maintains.
-    #[error("the topic is a read-only copy that mirror '{0}' maintains: write to the source, or run `vltava mirrors promote {0}`")]
+    #[error(
+        "the topic is a read-only copy that mirror '{0}' maintains: write to the source, or run `vltava mirrors promote {0}`"
+    )]
     Mirrored(Box<str>),
     /// Another node leads.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
     /// A diskless partition has exceeded `vltava.diskless.backlog.ms`.
-    #[error("uploads to the object store are too far behind; run `vltava store check`, or set vltava.diskless.direct=auto")]
+    #[error(
+        "uploads to the object store are too far behind; run `vltava store check`, or set vltava.diskless.direct=auto"
+    )]
     UploadBacklog,
     /// `min.insync.replicas` is not met.
     #[error("the ISR has {in_sync} replica(s), but {required} are required")]

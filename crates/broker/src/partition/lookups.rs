@@ -55,7 +55,8 @@ impl Partition {
     /// The same for any offset.
     pub(crate) fn with_epoch(&self, offset: Offset) -> (Offset, LeaderEpoch) {
         let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
-        let current = current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
+        let current =
+            current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 

@@ -55,14 +55,16 @@ impl Partition {
         if !self.mirroring.is_read_only.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let topic = self.mirroring.topic.lock().clone().filter(|topic| !(is_marker && self.has_local_transaction(topic)));
+        let topic =
+            self.mirroring.topic.lock().clone().filter(|topic| !(is_marker && self.has_local_transaction(topic)));
         topic.map_or(Ok(()), |topic| Err(AppendError::Mirrored(topic.mirror().into())))
     }
 
     /// A transaction that wrote while the existing topic joined a mirror must end as its coordinator decides.
     fn has_local_transaction(&self, topic: &MirroredTopic) -> bool {
         let common_end = || topic.offsets(key::COMMON_ENDS).get(self.number() as usize).copied().unwrap_or(0);
-        topic.text(key::REMOVES) == "nothing" && self.producers().iter().any(|it| it.transaction_start >= Some(common_end()))
+        topic.text(key::REMOVES) == "nothing"
+            && self.producers().iter().any(|it| it.transaction_start >= Some(common_end()))
     }
 
     /// Where the records of this leader epoch start. Mirrored batches keep the source's lower epochs, so they come
@@ -177,7 +179,12 @@ impl Partition {
         }
     }
 
-    fn save_and_truncate(&self, directory: &Arc<LogDirectory>, common_end: Offset, target: Offset) -> Result<(), StorageError> {
+    fn save_and_truncate(
+        &self,
+        directory: &Arc<LogDirectory>,
+        common_end: Offset,
+        target: Offset,
+    ) -> Result<(), StorageError> {
         let (from, log_end) = (common_end.max(self.log_start()), self.log_end());
         if from < log_end {
             let (copy, omitted_bytes) = directory.keep_copy(&self.log, from, Truncation::Committed)?;

@@ -57,8 +57,14 @@ impl Partition {
             self.log.advance_high_watermark(committed);
             self.log.advance_log_start(log_start.min(self.high_watermark()))?;
             for producer in &open {
-                let marker = EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
-                let builder = BatchBuilder::end_transaction(producer.producer_id, producer.epoch, self.context.clock.now_ms(), marker);
+                let marker =
+                    EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+                let builder = BatchBuilder::end_transaction(
+                    producer.producer_id,
+                    producer.epoch,
+                    self.context.clock.now_ms(),
+                    marker,
+                );
                 let mut batch = builder.leader_epoch(epoch).build()?.to_vec();
                 batch::set_base_offset(&mut batch, self.log_end());
                 self.log.append_as_follower(&batch.into(), epoch)?;

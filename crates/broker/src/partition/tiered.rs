@@ -154,7 +154,11 @@ impl Partition {
     }
 
     /// Reads from the disk or from the store.
-    pub(super) fn read_tiered(&self, request: &ReadRequest, isolation: storage::Isolation) -> Result<ReadResult, ErrorCode> {
+    pub(super) fn read_tiered(
+        &self,
+        request: &ReadRequest,
+        isolation: storage::Isolation,
+    ) -> Result<ReadResult, ErrorCode> {
         let (mut offset, mut found) = (request.offset, RemoteRead::Pending);
         if self.is_remote(offset) {
             found = self.remote().ok_or(ErrorCode::KafkaStorageError)?.read(self, request)?;
@@ -217,7 +221,9 @@ impl Partition {
     /// partition until this returns true.
     pub(crate) fn skip_remote(&self, epoch: LeaderEpoch, directory: &Arc<LogDirectory>) -> Result<bool, AppendError> {
         let start = self.tier().start.lock().take();
-        let Some((_, log_start, state)) = start.filter(|it| it.0 == epoch && it.2.offset > self.log_end() && self.log.is_tiered()) else {
+        let Some((_, log_start, state)) =
+            start.filter(|it| it.0 == epoch && it.2.offset > self.log_end() && self.log.is_tiered())
+        else {
             self.tier().moved.notify_one();
             return Ok(false);
         };

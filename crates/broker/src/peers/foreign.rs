@@ -49,7 +49,11 @@ impl Transport for Foreign {
                 *self.dialer.lock() = None;
                 PeerError::Misconfigured(error.to_string())
             })?;
-            Ok(Dialed { link: tcp::link(raw.stream, MAX_RESPONSE_BYTES), api_versions: raw.api_versions, lifetime: raw.session_lifetime })
+            Ok(Dialed {
+                link: tcp::link(raw.stream, MAX_RESPONSE_BYTES),
+                api_versions: raw.api_versions,
+                lifetime: raw.session_lifetime,
+            })
         })
     }
 

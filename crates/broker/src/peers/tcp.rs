@@ -121,7 +121,10 @@ impl TcpLink {
         let Some(&prefix) = self.buffer.first_chunk() else { return Ok(None) };
         let length = frame_length(prefix).map_err(|error| PeerError::Malformed(error.to_string()))?;
         if length > self.max_frame_bytes {
-            return Err(PeerError::Malformed(format!("a response has {length} bytes, and the limit is {}", self.max_frame_bytes)));
+            return Err(PeerError::Malformed(format!(
+                "a response has {length} bytes, and the limit is {}",
+                self.max_frame_bytes
+            )));
         }
         Ok(Some((length, (LENGTH_SIZE + length).saturating_sub(self.buffer.len()))))
     }

@@ -88,8 +88,9 @@ impl ReplicaPublisher {
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
-                is_report_due |= self
-                    .update_topic(image, topic, &change.partitions, before, || self.topic_config(&topic.name, &live, image));
+                is_report_due |= self.update_topic(image, topic, &change.partitions, before, || {
+                    self.topic_config(&topic.name, &live, image)
+                });
             }
         }
         // The first image has opened every partition with its configuration.
@@ -261,7 +262,8 @@ impl ReplicaPublisher {
             partition_epoch: registration.partition_epoch,
             is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,
         };
-        let (groups, transactions, share_state) = (self.groups.clone(), self.transactions.clone(), self.share_state.clone());
+        let (groups, transactions, share_state) =
+            (self.groups.clone(), self.transactions.clone(), self.share_state.clone());
         let led = partition.clone();
         let lead = move || match (led.topic_name(), led.become_leader(view)) {
             (CONSUMER_OFFSETS, Some(term)) => groups.lead(led.clone(), term),

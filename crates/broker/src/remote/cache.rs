@@ -108,14 +108,17 @@ impl Cache {
     /// Evicts the least recently used entries until these bytes fit. Read-ahead may fill 3/5 of the cache.
     fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
         let now = tasks::now();
-        let is_kept = |it: &Entry| it.slot.get().is_none() || is_read_ahead && it.is_read_ahead && now < it.used + READ_AHEAD_LIFETIME;
+        let is_kept = |it: &Entry| {
+            it.slot.get().is_none() || is_read_ahead && it.is_read_ahead && now < it.used + READ_AHEAD_LIFETIME
+        };
         let kept: usize = entries.values().filter(|it| is_kept(it)).map(|it| it.bytes).sum();
         if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
             return false;
         }
         let mut total = bytes + entries.values().map(|it| it.bytes).sum::<usize>();
         if total > self.capacity {
-            let mut oldest: Vec<_> = entries.iter().filter(|it| !is_kept(it.1)).map(|(key, it)| (it.used, *key)).collect();
+            let mut oldest: Vec<_> =
+                entries.iter().filter(|it| !is_kept(it.1)).map(|(key, it)| (it.used, *key)).collect();
             oldest.sort_unstable_by(|one, other| other.cmp(one));
             while let Some((_, key)) = oldest.pop().filter(|_| total > self.capacity) {
                 total -= entries.remove(&key).map_or(0, |it| it.bytes);
@@ -144,7 +147,8 @@ impl Remote {
 
     /// Starts a download unless it has begun. `None` if the cache has no space for it now.
     pub(super) fn request(self: &Arc<Self>, wanted: &Wanted, is_read_ahead: bool) -> Option<Slot> {
-        let (mut entries, key, min_bytes) = (self.cache.entries.lock(), wanted.key(), self.cache.capacity / MAX_ENTRIES);
+        let (mut entries, key, min_bytes) =
+            (self.cache.entries.lock(), wanted.key(), self.cache.capacity / MAX_ENTRIES);
         if let Some(slot) = Cache::find(&mut entries, key, is_read_ahead) {
             return Some(slot);
         }
@@ -179,7 +183,12 @@ impl Remote {
                 let start = segment.start;
                 let index = self.blocking(move || Ok(RemoteIndex::decode(start, &sections))).await?;
                 let index = index.map_err(|reason| RemoteError::corrupt(&format!("{path}{INDEXES_SUFFIX}"), reason))?;
-                Ok(Value::Layout(Arc::new(Layout { id: segment.id, name: path + LOG_SUFFIX, chunks: manifest.chunks, index })))
+                Ok(Value::Layout(Arc::new(Layout {
+                    id: segment.id,
+                    name: path + LOG_SUFFIX,
+                    chunks: manifest.chunks,
+                    index,
+                })))
             }
             Wanted::Chunk(layout, chunk) => {
                 let (shared, chunk) = (layout.clone(), *chunk);

@@ -55,7 +55,11 @@ impl Topic {
 
 impl SharedCatalog {
     /// Looks at a partition's segments. `None` if it has none.
-    pub(crate) fn with<T>(&self, key: PartitionKey, read: impl FnOnce(&PartitionCatalog) -> T) -> Result<Option<T>, RemoteError> {
+    pub(crate) fn with<T>(
+        &self,
+        key: PartitionKey,
+        read: impl FnOnce(&PartitionCatalog) -> T,
+    ) -> Result<Option<T>, RemoteError> {
         let topic = self.topic.lock();
         let shard = topic.shards.get(topic.number_of(key)).filter(|it| it.is_loaded).ok_or(RemoteError::Loading)?;
         Ok(shard.catalog.partition(key).map(read))
@@ -91,10 +95,19 @@ impl SharedCatalog {
             return;
         }
         let restore = |number: i32| {
-            let (catalog, next_offset, epoch) = Catalog::from_snapshot(&read_snapshot(number)?.into(), id, self.version.get() + 1)?;
-            Some(Shard { catalog, next_offset, last_epoch: Some(epoch), is_loaded: false, snapshot_offset: next_offset })
+            let (catalog, next_offset, epoch) =
+                Catalog::from_snapshot(&read_snapshot(number)?.into(), id, self.version.get() + 1)?;
+            Some(Shard {
+                catalog,
+                next_offset,
+                last_epoch: Some(epoch),
+                is_loaded: false,
+                snapshot_offset: next_offset,
+            })
         };
-        let shards = tasks::block_in_place(|| (0..partitions as i32).map(|number| restore(number).unwrap_or_default()).collect());
+        let shards = tasks::block_in_place(|| {
+            (0..partitions as i32).map(|number| restore(number).unwrap_or_default()).collect()
+        });
         *self.topic.lock() = Topic { id, shards };
     }
 
@@ -125,9 +138,15 @@ impl SharedCatalog {
     }
 
     /// Applies fetched batches. Returns the partitions whose segments have changed.
-    pub(super) fn apply(&self, number: i32, batches: &Bytes, high_watermark: Offset) -> Result<BTreeSet<PartitionKey>, BatchError> {
+    pub(super) fn apply(
+        &self,
+        number: i32,
+        batches: &Bytes,
+        high_watermark: Offset,
+    ) -> Result<BTreeSet<PartitionKey>, BatchError> {
         let (mut topic, mut changed, version) = (self.topic.lock(), BTreeSet::new(), self.version.get() + 1);
-        let Some(shard) = topic.shards.get_mut(number as usize).filter(|it| !it.is_loaded || !batches.is_empty()) else {
+        let Some(shard) = topic.shards.get_mut(number as usize).filter(|it| !it.is_loaded || !batches.is_empty())
+        else {
             return Ok(changed);
         };
         // Those whom this wakes wait for the lock.
@@ -139,7 +158,9 @@ impl SharedCatalog {
                 let record = record?;
                 match record.value.map(records::remote_log::decode) {
                     Some(Ok(record)) => changed.extend(shard.catalog.apply(&record, version)),
-                    Some(Err(error)) => tracing::warn!(number, offset = record.offset, %error, "skipping an invalid record of {CATALOG_TOPIC}"),
+                    Some(Err(error)) => {
+                        tracing::warn!(number, offset = record.offset, %error, "skipping an invalid record of {CATALOG_TOPIC}")
+                    }
                     None => {}
                 }
             }
@@ -220,7 +241,9 @@ impl Remote {
             for segment in segments {
                 let state = self.catalog.state(partition.key(), segment)?;
                 events.extend(state.is_none().then(|| (segment.clone(), Event::CopyStarted)));
-                events.extend(state.is_none_or(|it| it == State::Copying).then(|| (segment.clone(), Event::CopyFinished)));
+                events.extend(
+                    state.is_none_or(|it| it == State::Copying).then(|| (segment.clone(), Event::CopyFinished)),
+                );
             }
             self.record(partition, NO_EPOCH, &events).await?;
         }

@@ -51,7 +51,13 @@ struct Open<'c> {
 }
 
 impl<'c> Cursor<'c> {
-    pub(crate) fn new(remote: &'c Arc<Remote>, partition: &Partition, chain: &'c Chain, offsets: Range<Offset>, access: Access) -> Cursor<'c> {
+    pub(crate) fn new(
+        remote: &'c Arc<Remote>,
+        partition: &Partition,
+        chain: &'c Chain,
+        offsets: Range<Offset>,
+        access: Access,
+    ) -> Cursor<'c> {
         Cursor { remote, partition: partition.remote_id(), chain, access, offsets, has_transactions: false, open: None }
     }
 
@@ -61,7 +67,9 @@ impl<'c> Cursor<'c> {
         let mut batches = Vec::new();
         let filled = self.fill(&mut batches, max_bytes).await;
         match (&filled, &self.open) {
-            (Err(RemoteError::Corrupt { .. }), Some(open)) if !open.layout.chunks.has_checksums() => self.remote.cache.forget(open.layout.id),
+            (Err(RemoteError::Corrupt { .. }), Some(open)) if !open.layout.chunks.has_checksums() => {
+                self.remote.cache.forget(open.layout.id)
+            }
             _ if self.access.reads_ahead && !batches.is_empty() => _ = self.read_ahead(),
             _ => {}
         }
@@ -129,7 +137,13 @@ impl Open<'_> {
     }
 
     /// The bytes at a position; fewer at the end of the segment.
-    async fn bytes(&mut self, remote: &Arc<Remote>, position: u32, length: usize, waits: bool) -> Result<Bytes, RemoteError> {
+    async fn bytes(
+        &mut self,
+        remote: &Arc<Remote>,
+        position: u32,
+        length: usize,
+        waits: bool,
+    ) -> Result<Bytes, RemoteError> {
         let (length, mut joined) = (length.min(self.piece.segment.size.saturating_sub(position) as usize), Vec::new());
         while joined.len() < length {
             let position = position + joined.len() as u32;
@@ -153,8 +167,14 @@ impl Open<'_> {
     }
 
     /// The header of the next batch, on the way to the offset `wanted`.
-    async fn header(&mut self, remote: &Arc<Remote>, wanted: Offset, waits: bool) -> Result<Option<Header>, RemoteError> {
-        let (size, end, is_from_index) = (self.piece.segment.size, self.piece.segment.end, self.previous_end.is_none() && self.position > 0);
+    async fn header(
+        &mut self,
+        remote: &Arc<Remote>,
+        wanted: Offset,
+        waits: bool,
+    ) -> Result<Option<Header>, RemoteError> {
+        let (size, end, is_from_index) =
+            (self.piece.segment.size, self.piece.segment.end, self.previous_end.is_none() && self.position > 0);
         if self.position == size && !is_from_index {
             return Ok(None);
         }
@@ -162,12 +182,14 @@ impl Open<'_> {
         let header = Header::parse_stored(&bytes).map_err(|error| self.corrupt(error))?;
         drop(bytes);
         let is_in_order = (self.previous_end.unwrap_or(0)..end).contains(&header.base_offset())
-            && (self.piece.segment.start.max(header.base_offset())..if is_from_index { wanted } else { end }).contains(&header.last_offset());
+            && (self.piece.segment.start.max(header.base_offset())..if is_from_index { wanted } else { end })
+                .contains(&header.last_offset());
         if !is_in_order || header.size() > (size - self.position) as usize {
             return Err(self.corrupt("the offsets or the length of the batch do not fit the segment and its index"));
         }
         if !self.layout.chunks.has_checksums() {
-            let bytes = self.bytes(remote, self.position, header.size().min(MAX_UNCHECKED_BATCH_BYTES) + 8, waits).await?;
+            let bytes =
+                self.bytes(remote, self.position, header.size().min(MAX_UNCHECKED_BATCH_BYTES) + 8, waits).await?;
             BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc()).map_err(|error| self.corrupt(error))?;
             // The CRC does not cover the base offset, so the batch must also fit between its neighbours.
             let next = bytes[header.size()..].first_chunk().copied().map_or(end, Offset::from_be_bytes);
@@ -180,7 +202,12 @@ impl Open<'_> {
 }
 
 impl Remote {
-    pub(super) async fn layout(self: &Arc<Self>, partition: &PartitionId, piece: &Piece, waits: bool) -> Result<Arc<Layout>, RemoteError> {
+    pub(super) async fn layout(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        waits: bool,
+    ) -> Result<Arc<Layout>, RemoteError> {
         match self.load(Wanted::Layout(partition.clone(), piece.segment.clone()), waits).await? {
             Value::Layout(layout) => Ok(layout),
             Value::Chunk(_) => Err(RemoteError::NotCached),

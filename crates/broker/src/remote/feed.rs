@@ -44,7 +44,8 @@ impl Remote {
     pub(crate) async fn read_catalog(self: Arc<Self>) {
         loop {
             let known = leaders(&self.logs.cluster.image());
-            self.catalog.follow(known.0, known.1.len(), |number| self.snapshot_directory()?.read_cache(&snapshot_name(number)));
+            self.catalog
+                .follow(known.0, known.1.len(), |number| self.snapshot_directory()?.read_cache(&snapshot_name(number)));
             let mut readers = Vec::new();
             for leader in known.1.values().copied().filter(|&it| it != NO_NODE).collect::<BTreeSet<_>>() {
                 let numbers = known.1.iter().filter(|it| *it.1 == leader).map(|it| *it.0).collect();
@@ -131,11 +132,23 @@ impl Remote {
         numbers.iter().map(|&number| (number, read(number))).collect()
     }
 
-    async fn fetch_there(&self, topic_id: Uuid, leader: NodeId, numbers: &[i32], wait: Duration) -> Option<Vec<Fetched>> {
+    async fn fetch_there(
+        &self,
+        topic_id: Uuid,
+        leader: NodeId,
+        numbers: &[i32],
+        wait: Duration,
+    ) -> Option<Vec<Fetched>> {
         let wanted = |partition: i32| {
             let (fetch_offset, last_fetched_epoch, _) = self.catalog.position(partition);
             let partition_max_bytes = MAX_FETCH_BYTES;
-            fetch_request::Partition { partition, fetch_offset, last_fetched_epoch, partition_max_bytes, ..Default::default() }
+            fetch_request::Partition {
+                partition,
+                fetch_offset,
+                last_fetched_epoch,
+                partition_max_bytes,
+                ..Default::default()
+            }
         };
         let partitions = numbers.iter().copied().map(wanted).collect();
         let request = FetchRequest {
@@ -166,7 +179,8 @@ impl Remote {
             Some(partition) if partition.knows_high_watermark() => Ok(partition.high_watermark()),
             Some(_) => Err(ErrorCode::OffsetNotAvailable),
             None => {
-                let wanted = list_offsets_request::Partition { partition_index: number, timestamp, ..Default::default() };
+                let wanted =
+                    list_offsets_request::Partition { partition_index: number, timestamp, ..Default::default() };
                 let leader = leaders.get(&number).copied().unwrap_or(NO_NODE);
                 Ok(self.list_offset(leader, NO_NODE, CATALOG_TOPIC, wanted).await?.offset)
             }
@@ -181,10 +195,17 @@ impl Remote {
         topic: &str,
         wanted: list_offsets_request::Partition,
     ) -> Result<list_offsets_response::Partition, ErrorCode> {
-        let topics = vec![list_offsets_request::Topic { name: topic.into(), partitions: vec![wanted], ..Default::default() }];
+        let topics =
+            vec![list_offsets_request::Topic { name: topic.into(), partitions: vec![wanted], ..Default::default() }];
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response = Box::pin(self.client.brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
-        let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or(ErrorCode::UnknownServerError)?;
+        let response =
+            Box::pin(self.client.brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
+        let found = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .next()
+            .ok_or(ErrorCode::UnknownServerError)?;
         match ErrorCode::from_code(found.error_code) {
             ErrorCode::None if found.offset >= 0 => Ok(found),
             ErrorCode::None => Err(ErrorCode::OffsetNotAvailable),

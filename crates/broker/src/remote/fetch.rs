@@ -61,7 +61,8 @@ pub(super) struct Fetches {
 impl Fetches {
     pub(super) fn new(bytes: usize) -> Fetches {
         let disk = Disk::memory();
-        let placeholder = disk.create_dir_all("/remote".as_ref()).and_then(|()| disk.open("/remote/empty".as_ref(), Open::Create));
+        let placeholder =
+            disk.create_dir_all("/remote".as_ref()).and_then(|()| disk.open("/remote/empty".as_ref(), Open::Create));
         let permits = Semaphore::new((bytes / MAX_KEPT_BYTES).max(2));
         Fetches { pending: Mutex::default(), ends: Mutex::default(), permits, placeholder: placeholder.ok() }
     }
@@ -87,7 +88,12 @@ impl RemoteReads for Remote {
         if is_full || request.offset >= partition.readable_end(request.isolation) {
             return Ok(RemoteRead::Pending);
         }
-        let key = (partition.remote_key(), partition.leader_epoch(), request.offset, request.isolation == Isolation::Committed);
+        let key = (
+            partition.remote_key(),
+            partition.leader_epoch(),
+            request.offset,
+            request.isolation == Isolation::Committed,
+        );
         let kept = match self.fetches.pending.lock().get(&key) {
             Some(None) => return Ok(RemoteRead::Pending),
             kept => kept.and_then(Option::as_ref).map(|kept| kept.0.clone()),
@@ -155,16 +161,25 @@ impl Remote {
         static LINE: Seldom = Seldom::new();
         if error.needs_log_line() {
             self.note_problem(error);
-            LINE.say(self.logs.clock.monotonic(), |left_out| tracing::warn!(%partition, %error, left_out, "cannot read remote records"));
+            LINE.say(
+                self.logs.clock.monotonic(),
+                |left_out| tracing::warn!(%partition, %error, left_out, "cannot read remote records"),
+            );
         }
     }
 
-    async fn read_batches(self: &Arc<Self>, partition: &Partition, request: &ReadRequest, waits: bool) -> Result<Batched, RemoteError> {
+    async fn read_batches(
+        self: &Arc<Self>,
+        partition: &Partition,
+        request: &ReadRequest,
+        waits: bool,
+    ) -> Result<Batched, RemoteError> {
         let (key, start) = (partition.remote_key(), request.offset);
         let end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let (chain, reads_ahead) = (self.chain(partition)?, self.fetches.ends.lock().contains(&(key, start)));
         let mut cursor = Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead });
-        let batches = cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
+        let batches =
+            cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
         let (next_offset, has_transactions) = (cursor.offsets.start, cursor.has_transactions);
         drop(cursor);
         let aborted = match has_transactions && request.isolation == Isolation::Committed {
@@ -179,7 +194,11 @@ impl Remote {
     }
 
     /// Cuts a result to the space that the response has now.
-    fn fit(&self, Batched { mut batches, next_offset, aborted }: Batched, request: &ReadRequest) -> Result<RemoteRead, ErrorCode> {
+    fn fit(
+        &self,
+        Batched { mut batches, next_offset, aborted }: Batched,
+        request: &ReadRequest,
+    ) -> Result<RemoteRead, ErrorCode> {
         if batches.is_empty() {
             return Ok(RemoteRead::GapUntil(next_offset));
         }
@@ -196,7 +215,8 @@ impl Remote {
         if batches.is_empty() {
             return Ok(RemoteRead::Pending);
         }
-        let (file, length) = (self.fetches.placeholder.clone().ok_or(ErrorCode::KafkaStorageError)?, batches.len() as u32);
+        let (file, length) =
+            (self.fetches.placeholder.clone().ok_or(ErrorCode::KafkaStorageError)?, batches.len() as u32);
         Ok(RemoteRead::Records(FileSlice { file, position: REMOTE_POSITION, length, bytes: Some(batches) }, aborted))
     }
 }

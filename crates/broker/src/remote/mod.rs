@@ -154,8 +154,11 @@ impl Remote {
         let version = self.catalog.with(key, |it| it.version)?.unwrap_or(0);
         // The epochs are read after the offsets, so they cover them.
         let (truncations, offsets) = (log.truncation_count(), partition.log_start()..partition.log_end());
-        let is_current = |chain: &Chain| chain.fits(&offsets) && chain.history().last().map(|it| it.0) == log.latest_epoch();
-        if let Some((.., chain)) = cached.as_ref().filter(|it| (it.0, it.1) == (version, truncations) && is_current(&it.2)) {
+        let is_current =
+            |chain: &Chain| chain.fits(&offsets) && chain.history().last().map(|it| it.0) == log.latest_epoch();
+        if let Some((.., chain)) =
+            cached.as_ref().filter(|it| (it.0, it.1) == (version, truncations) && is_current(&it.2))
+        {
             return Ok(chain.clone());
         }
         let history: Vec<_> = log.epoch_starts()?.iter().map(|it| (it.epoch, it.start_offset)).collect();

@@ -22,7 +22,9 @@ const DOWNLOADS: usize = 3;
 const MAX_PARALLEL: usize = 32;
 
 /// Repeats a download whose content is corrupt.
-pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(once: impl Fn() -> F) -> Result<T, RemoteError> {
+pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
+    once: impl Fn() -> F,
+) -> Result<T, RemoteError> {
     for _ in 1..DOWNLOADS {
         match once().await {
             Err(RemoteError::Corrupt { .. }) => {}
@@ -72,7 +74,8 @@ impl Remote {
     async fn check_lineage(&self, name: &str) -> Result<(), RemoteError> {
         let cluster = &self.logs.cluster;
         let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|it| (it.name.as_str(), it.id)));
-        let stored = Lineage::decode(&self.read_or_claim(name, own.encode()).await?).map_err(|error| RemoteError::corrupt(name, error))?;
+        let stored = Lineage::decode(&self.read_or_claim(name, own.encode()).await?)
+            .map_err(|error| RemoteError::corrupt(name, error))?;
         if !stored.admits(own.origin, |id| cluster.image().topic_by_id(id).is_some()) {
             return Err(RemoteError::Reformatted);
         }
@@ -118,7 +121,11 @@ impl Remote {
             let chunks = download(|| self.read_manifest(&path)).await?.chunks;
             let (log, expected) = (format!("{path}{LOG_SUFFIX}"), chunks.stored(chunks.count().saturating_sub(1)).end);
             self.store.size(&format!("{path}{INDEXES_SUFFIX}")).await?;
-            if self.store.size(&log).await? < expected { Err(RemoteError::corrupt(&log, "it is too short")) } else { Ok(()) }
+            if self.store.size(&log).await? < expected {
+                Err(RemoteError::corrupt(&log, "it is too short"))
+            } else {
+                Ok(())
+            }
         };
         match Box::pin(checked).await {
             Err(RemoteError::Store(error)) if error.is_not_found() => Err(RemoteError::WrongStore(path.clone())),
@@ -136,11 +143,16 @@ impl Remote {
 
     async fn read_manifest(&self, path: &str) -> Result<Manifest, RemoteError> {
         let name = format!("{path}{MANIFEST_SUFFIX}");
-        Manifest::decode(&self.store.get(&name, MAX_MANIFEST_BYTES).await?).map_err(|error| RemoteError::corrupt(&name, error))
+        Manifest::decode(&self.store.get(&name, MAX_MANIFEST_BYTES).await?)
+            .map_err(|error| RemoteError::corrupt(&name, error))
     }
 
     /// Downloads a segment's manifest and indexes together.
-    pub(super) async fn read_indexes(&self, path: &str, segment: &Segment) -> Result<(Manifest, Sections), RemoteError> {
+    pub(super) async fn read_indexes(
+        &self,
+        path: &str,
+        segment: &Segment,
+    ) -> Result<(Manifest, Sections), RemoteError> {
         let name = format!("{path}{INDEXES_SUFFIX}");
         let (manifest, indexes) = tokio::join!(self.read_manifest(path), self.store.get(&name, MAX_INDEXES_BYTES));
         let manifest = manifest?;
@@ -152,7 +164,11 @@ impl Remote {
     }
 
     /// The leader epochs and the producers at the end of a segment.
-    pub(crate) async fn start_state(&self, partition: &PartitionId, segment: &Arc<Segment>) -> Result<StartState, RemoteError> {
+    pub(crate) async fn start_state(
+        &self,
+        partition: &PartitionId,
+        segment: &Arc<Segment>,
+    ) -> Result<StartState, RemoteError> {
         let path = self.path(partition, segment)?;
         let (_, [_, _, producers, epochs, _]) = Box::pin(download(|| self.read_indexes(&path, segment))).await?;
         Ok(StartState { offset: segment.end, epochs: epochs.to_vec(), producers: producers.to_vec() })
@@ -160,9 +176,12 @@ impl Remote {
 
     /// The segments of a partition that have all their objects in the store.
     pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<Segment>>, RemoteError> {
-        let names: BTreeSet<String> = self.store.list(&partition.directory()).await?.into_iter().map(|it| it.name).collect();
+        let names: BTreeSet<String> =
+            self.store.list(&partition.directory()).await?.into_iter().map(|it| it.name).collect();
         let mut paths: BTreeSet<&str> = names.iter().filter_map(|name| name.strip_suffix(MANIFEST_SUFFIX)).collect();
-        paths.retain(|path| [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| names.contains(&format!("{path}{suffix}"))));
+        paths.retain(|path| {
+            [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| names.contains(&format!("{path}{suffix}")))
+        });
         let mut segments = self.catalog.segments(partition.key()).unwrap_or_default();
         segments.retain(|segment| paths.remove(segment.path(partition).as_str()));
         for paths in Vec::from_iter(paths).chunks(MAX_PARALLEL) {
@@ -203,7 +222,12 @@ impl Remote {
         let deletions: Vec<_> = segments.iter().map(|it| self.delete_objects(partition, &it.0)).collect();
         let results = tasks::join_all(deletions).await;
         results.iter().for_each(|result| self.stats.deletions.count(result));
-        let deleted: Vec<_> = segments.iter().zip(&results).filter(|it| it.1.is_ok()).map(|it| (it.0.0.clone(), Event::DeleteFinished)).collect();
+        let deleted: Vec<_> = segments
+            .iter()
+            .zip(&results)
+            .filter(|it| it.1.is_ok())
+            .map(|it| (it.0.0.clone(), Event::DeleteFinished))
+            .collect();
         self.record(partition, leader_epoch, &deleted).await?;
         results.into_iter().collect()
     }

@@ -41,7 +41,11 @@ impl Remote {
         let timeout = tasks::millis(timeout_ms.and_then(|it| it.trim().parse::<i64>().ok()).unwrap_or(0));
         let search = async {
             loop {
-                match self.search_once(partition, timestamp, local).await.inspect_err(|error| self.report(partition, error)) {
+                match self
+                    .search_once(partition, timestamp, local)
+                    .await
+                    .inspect_err(|error| self.report(partition, error))
+                {
                     Err(error) if error.code() != ErrorCode::CorruptMessage => tasks::sleep(ERROR_DELAY).await,
                     found => return found.map_err(|error| error.code()),
                 }
@@ -65,7 +69,9 @@ impl Remote {
         if let Some(min_timestamp) = timestamp {
             pieces.retain(|piece| piece.segment.max_timestamp >= min_timestamp);
             for piece in pieces {
-                if let Some(found) = self.scan(partition, &chain, piece, Query { min_timestamp, wants_newest: false }).await? {
+                if let Some(found) =
+                    self.scan(partition, &chain, piece, Query { min_timestamp, wants_newest: false }).await?
+                {
                     return Ok(Some(found));
                 }
             }
@@ -79,19 +85,27 @@ impl Remote {
             if newest.is_some_and(|newest| rank(&newest) > (bound, Reverse(piece.start))) {
                 break;
             }
-            let found = match self.scan(partition, &chain, piece, Query { min_timestamp: bound, wants_newest: false }).await? {
-                None => self.scan(partition, &chain, piece, Query { min_timestamp: 0, wants_newest: true }).await?,
-                found => found,
-            };
+            let found =
+                match self.scan(partition, &chain, piece, Query { min_timestamp: bound, wants_newest: false }).await? {
+                    None => self.scan(partition, &chain, piece, Query { min_timestamp: 0, wants_newest: true }).await?,
+                    found => found,
+                };
             newest = newest.into_iter().chain(found).max_by_key(rank);
         }
         Ok(newest)
     }
 
-    async fn scan(self: &Arc<Self>, partition: &Partition, chain: &Chain, piece: &Piece, mut query: Query) -> Result<Option<Found>, RemoteError> {
+    async fn scan(
+        self: &Arc<Self>,
+        partition: &Partition,
+        chain: &Chain,
+        piece: &Piece,
+        mut query: Query,
+    ) -> Result<Option<Found>, RemoteError> {
         let _permit = self.fetches.permit().await;
         let near = self.layout(&partition.remote_id(), piece, true).await?.index.offset_before(query.min_timestamp);
-        let (offsets, access) = (near.max(piece.start)..piece.end, Access { waits: true, reads_ahead: query.wants_newest });
+        let (offsets, access) =
+            (near.max(piece.start)..piece.end, Access { waits: true, reads_ahead: query.wants_newest });
         let (mut cursor, mut found) = (Cursor::new(self, partition, chain, offsets.clone(), access), None);
         while !cursor.offsets.is_empty() && (found.is_none() || query.wants_newest) {
             let batches = cursor.read(MAX_KEPT_BYTES).await?;
@@ -107,16 +121,21 @@ impl Query {
         let mut found = None;
         for batch in Batches::stored(batches) {
             let batch = batch?;
-            if batch.max_timestamp() < self.min_timestamp || batch.count() == 0 || (found.is_some() && !self.wants_newest) {
+            if batch.max_timestamp() < self.min_timestamp
+                || batch.count() == 0
+                || (found.is_some() && !self.wants_newest)
+            {
                 continue;
             }
             let limit = DecompressionLimit::for_stored(batch.size());
             let upgraded = batch.upgraded(limit)?;
             let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
             walk_records(&batch, limit, |_, record, _| {
-                let (offset, timestamp) = (batch.base_offset() + i64::from(record.offset_delta), record.timestamp(&batch));
+                let (offset, timestamp) =
+                    (batch.base_offset() + i64::from(record.offset_delta), record.timestamp(&batch));
                 if timestamp >= self.min_timestamp && offsets.contains(&offset) {
-                    (found, self.min_timestamp) = (Some((offset, timestamp, batch.leader_epoch())), timestamp.saturating_add(1));
+                    (found, self.min_timestamp) =
+                        (Some((offset, timestamp, batch.leader_epoch())), timestamp.saturating_add(1));
                 }
                 if found.is_some() && !self.wants_newest { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;

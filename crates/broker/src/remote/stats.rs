@@ -72,7 +72,14 @@ impl Remote {
             let sums = topics.entry(partition.topic_name()).or_default();
             sums.iter_mut().zip(self.gauges(partition).unwrap_or_default()).for_each(|(sum, value)| *sum += value);
         }
-        let names = ["logmetadatacount", "logsizebytes", "copylagsegments", "copylagbytes", "deletelagsegments", "deletelagbytes"];
+        let names = [
+            "logmetadatacount",
+            "logsizebytes",
+            "copylagsegments",
+            "copylagbytes",
+            "deletelagsegments",
+            "deletelagbytes",
+        ];
         for (index, name) in names.map(|name| format!("{PREFIX}{name}")).iter().enumerate() {
             page.gauge(name, &[], topics.values().map(|sums| sums[index]).sum::<u64>() as f64);
             topics.iter().for_each(|(topic, sums)| page.gauge(name, &[("topic", *topic)], sums[index] as f64));
@@ -93,6 +100,13 @@ impl Remote {
         let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
         let garbage = self.catalog.with(partition.remote_key(), |it| it.garbage(&chain)).ok()?.unwrap_or_default();
         let garbage_bytes = garbage.iter().map(|it| u64::from(it.0.size)).sum();
-        Some([chain.pieces().len() as u64, chain.size_below(i64::MAX), pending, pending_bytes, garbage.len() as u64, garbage_bytes])
+        Some([
+            chain.pieces().len() as u64,
+            chain.size_below(i64::MAX),
+            pending,
+            pending_bytes,
+            garbage.len() as u64,
+            garbage_bytes,
+        ])
     }
 }

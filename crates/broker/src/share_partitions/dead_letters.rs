@@ -111,7 +111,11 @@ impl LedPartition {
         if parts.target(topic, self.key.partition)?.is_none() {
             let own = |key: &str| parts.settings.explicit(key).map_or(-1, |_| parts.settings.get_int(key));
             let (partitions, replicas) = (own("num.partitions"), own("default.replication.factor") as i16);
-            parts.client.create_topic(topic, partitions, replicas, &NEW_TOPIC_CONFIGS).await.map_err(DeadLetterError::Create)?;
+            parts
+                .client
+                .create_topic(topic, partitions, replicas, &NEW_TOPIC_CONFIGS)
+                .await
+                .map_err(DeadLetterError::Create)?;
         }
         let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
         let _permit = self.shares.dead_letter_writes.acquire().await;

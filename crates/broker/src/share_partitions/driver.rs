@@ -158,7 +158,8 @@ impl LedPartition {
         // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
         let (mut superseded, mut truncated) = (None, None::<ShareState>);
         if let Some(first) = predecessor
-            && let Some((epoch, mut stored)) = self.read_as_predecessor(first..unclean[1].min(self.leader_epoch)).await?
+            && let Some((epoch, mut stored)) =
+                self.read_as_predecessor(first..unclean[1].min(self.leader_epoch)).await?
             && stored.log_epoch.is_none()
         {
             superseded = Some(LogEpoch::Reset(epoch));
@@ -217,7 +218,9 @@ impl LedPartition {
     async fn predecessor(&self) -> Result<Option<LeaderEpoch>, ErrorCode> {
         loop {
             match self.shares.parts.persister.summary(&self.key).await {
-                Ok(it) => return Ok(Some(it.leader_epoch).filter(|&old| it.start_offset >= 0 && old < self.leader_epoch)),
+                Ok(it) => {
+                    return Ok(Some(it.leader_epoch).filter(|&old| it.start_offset >= 0 && old < self.leader_epoch));
+                }
                 Err(code) => self.before_retry(code).await?,
             }
         }
@@ -271,7 +274,8 @@ impl LedPartition {
         let Some(since) = since else { return Ok(latest) };
         let found = partition.search(Some(since), &parts.work).await;
         // Share consumers do not retry a partition after a timeout.
-        let found = found.map_err(|code| if code == ErrorCode::RequestTimedOut { ErrorCode::KafkaStorageError } else { code })?;
+        let found = found
+            .map_err(|code| if code == ErrorCode::RequestTimedOut { ErrorCode::KafkaStorageError } else { code })?;
         Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
     }
 

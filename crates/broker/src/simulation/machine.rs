@@ -62,7 +62,14 @@ struct Control {
 
 impl Machine {
     /// A machine with a formatted disk, and nothing that runs.
-    pub(super) fn new(id: NodeId, shape: &Shape, clock: Clock, executor: Executor, network: Network, bucket: store::Simulated) -> Machine {
+    pub(super) fn new(
+        id: NodeId,
+        shape: &Shape,
+        clock: Clock,
+        executor: Executor,
+        network: Network,
+        bucket: store::Simulated,
+    ) -> Machine {
         let (seed, settings) = (shape.seed ^ (id as u64 - 1) << 48, shape.settings_of(id));
         let simulated = SimulatedDisk::new(seed);
         shape.format_of(id).run(&simulated.disk(), &settings, &clock).expect("an empty disk can be formatted");

@@ -53,7 +53,12 @@ impl Dialer {
     async fn handshake(&self, address: &Address) -> Result<Dialed, PeerError> {
         let mut end = self.connect((node_of(&address.host), address.port)).await?;
         let request = ApiVersionsRequest {
-            client_software_name: if self.node == mirrors::FOREIGN_HOST { FOREIGN_SOFTWARE_NAME } else { SOFTWARE_NAME }.into(),
+            client_software_name: if self.node == mirrors::FOREIGN_HOST {
+                FOREIGN_SOFTWARE_NAME
+            } else {
+                SOFTWARE_NAME
+            }
+            .into(),
             client_software_version: "1".into(),
             ..Default::default()
         };

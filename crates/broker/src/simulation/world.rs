@@ -84,7 +84,9 @@ impl World {
         network.set_breaks(shape.breaks);
         history.lock().has_store = shape.settings.iter().any(|(key, _)| *key == "vltava.store.url");
         let bucket = store::Simulated::new(seed, tasks::sleep);
-        let machine = |id| Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone(), bucket.clone());
+        let machine = |id| {
+            Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone(), bucket.clone())
+        };
         let mut world = World {
             machines: shape.nodes().map(machine).collect(),
             invariants: Invariants::new(history.clone(), shape.is_synced),

@@ -32,7 +32,8 @@ fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: Timesta
     let end = cleanable.filter(|piece| piece.is_whole()).last()?.end;
     let (clean, all) = (chain.size_below(start), chain.size_below(end));
     // A segment's first record can be `segment.ms` older than its last.
-    let is_overdue = age_ms(chain.from(start).first()?).saturating_add(options.segment_ms) > options.max_compaction_lag_ms;
+    let is_overdue =
+        age_ms(chain.from(start).first()?).saturating_add(options.segment_ms) > options.max_compaction_lag_ms;
     (is_overdue || (all - clean) as f64 > all as f64 * options.min_cleanable_dirty_ratio).then_some(start..end)
 }
 
@@ -89,10 +90,13 @@ impl Leader<'_> {
         }
         // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
         let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
-        let dirty = plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
+        let dirty =
+            plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
         let Some(dirty) = dirty else { return Ok(false) };
         let options = CleanerOptions {
-            dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize).clamp(1, manager.upload_kibibytes as usize * 512).max(READ_BYTES),
+            dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize)
+                .clamp(1, manager.upload_kibibytes as usize * 512)
+                .max(READ_BYTES),
             load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
             io_bytes: READ_BYTES,
             syncs_first: false,
@@ -121,12 +125,20 @@ impl Leader<'_> {
     }
 
     /// Returns the offset up to which it has cleaned.
-    async fn run_cleaner(&mut self, chain: &Chain, dirty: Range<Offset>, mut generation: u64, options: CleanerOptions) -> Result<Offset, RemoteError> {
+    async fn run_cleaner(
+        &mut self,
+        chain: &Chain,
+        dirty: Range<Offset>,
+        mut generation: u64,
+        options: CleanerOptions,
+    ) -> Result<Offset, RemoteError> {
         let (remote, partition, all) = (self.remote, self.partition, chain.log().start..dirty.end);
         remote.owner().await?;
         let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
-        let (log, offsets, aborted) = (partition.log().clone(), dirty.clone(), remote.aborted(partition, chain, all.clone(), true).await?);
-        let (mut cleaner, mut position) = remote.blocking(move || log.stream_cleaner(offsets, aborted, keeps_from, &options)).await?;
+        let (log, offsets, aborted) =
+            (partition.log().clone(), dirty.clone(), remote.aborted(partition, chain, all.clone(), true).await?);
+        let (mut cleaner, mut position) =
+            remote.blocking(move || log.stream_cleaner(offsets, aborted, keeps_from, &options)).await?;
         let (mut cursor, mut has_space) = (Cursor::new(remote, partition, chain, dirty.clone(), SEQUENTIAL), true);
         while has_space && !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
@@ -136,7 +148,8 @@ impl Leader<'_> {
         drop(cursor);
         let (run, mut pieces) = (Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner }, chain.within(all));
         while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
-            let (group, rest) = pieces.split_at(group_length(pieces, partition.log().options().segment_bytes).ok_or(RemoteError::Outdated)?);
+            let (group, rest) = pieces
+                .split_at(group_length(pieces, partition.log().options().segment_bytes).ok_or(RemoteError::Outdated)?);
             generation += u64::from(Box::pin(self.replace(&run, group, generation, &mut position)).await?);
             pieces = rest;
             // The disk must not fill up during a long run. The next round reports the errors.
@@ -148,7 +161,13 @@ impl Leader<'_> {
     }
 
     /// Returns false if the group stays as it is.
-    async fn replace(&self, run: &Run<'_>, group: &[Piece], generation: u64, position: &mut CleanerPosition) -> Result<bool, RemoteError> {
+    async fn replace(
+        &self,
+        run: &Run<'_>,
+        group: &[Piece],
+        generation: u64,
+        position: &mut CleanerPosition,
+    ) -> Result<bool, RemoteError> {
         let (last, mut repeated) = (&group[group.len() - 1], position.clone());
         let offsets = group[0].start..last.end;
         let (size, has_changed) = self.filter(run, offsets.clone(), position, None).await?;
@@ -183,7 +202,8 @@ impl Leader<'_> {
         position: &mut CleanerPosition,
         mut upload: Option<&mut Upload<'_>>,
     ) -> Result<(usize, bool), RemoteError> {
-        let (mut cursor, mut size, mut has_changed) = (Cursor::new(self.remote, self.partition, run.chain, offsets, SEQUENTIAL), 0, false);
+        let (mut cursor, mut size, mut has_changed) =
+            (Cursor::new(self.remote, self.partition, run.chain, offsets, SEQUENTIAL), 0, false);
         while !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
             self.check()?;

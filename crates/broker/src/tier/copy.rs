@@ -24,7 +24,8 @@ impl Leader<'_> {
         }
         // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
         // replica's segments could have values whose tombstones this log has lost, so they are replaced.
-        let next = if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
+        let next =
+            if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
         let Some(local) = self.remote.blocking(move || log.local_segment(next)).await? else { return Ok(false) };
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
@@ -90,7 +91,9 @@ impl Leader<'_> {
                     offset = next_offset;
                 }
                 // A topic that was once compacted has gaps too.
-                Verified::Corrupt { .. } if gaps == Gaps::Rejected && !self.is_dense_elsewhere(offset, end).await => gaps = Gaps::Allowed,
+                Verified::Corrupt { .. } if gaps == Gaps::Rejected && !self.is_dense_elsewhere(offset, end).await => {
+                    gaps = Gaps::Allowed
+                }
                 Verified::Corrupt { reason, .. } => {
                     self.partition.note_corruption(draft.segment.start, gaps, &reason);
                     return Err(RemoteError::Outdated);
@@ -108,7 +111,9 @@ impl Leader<'_> {
                 let query = wire::ReplicaQuery { start_offset, end_offset, rejects_gaps: true, ..Default::default() };
                 match self.partition.query(&self.remote.client.brokers, node, query).await {
                     Ok(report) if report.error_code == 0 && report.next_offset >= end_offset => return true,
-                    Ok(report) if report.error_code == 0 && report.next_offset > start_offset => start_offset = report.next_offset,
+                    Ok(report) if report.error_code == 0 && report.next_offset > start_offset => {
+                        start_offset = report.next_offset
+                    }
                     _ => break,
                 }
             }

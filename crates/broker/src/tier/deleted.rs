@@ -37,8 +37,12 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
         drop(image);
         for partition in deleted {
             match Box::pin(delete(&remote, &partition)).await {
-                Ok(()) => tracing::info!(directory = partition.directory(), "deleted the remote segments of a deleted topic"),
-                Err(error) => tracing::debug!(directory = partition.directory(), %error, "cannot delete remote segments"),
+                Ok(()) => {
+                    tracing::info!(directory = partition.directory(), "deleted the remote segments of a deleted topic")
+                }
+                Err(error) => {
+                    tracing::debug!(directory = partition.directory(), %error, "cannot delete remote segments")
+                }
             }
         }
         tasks::sleep(MIN_PAUSE).await;
@@ -47,7 +51,8 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
 }
 
 async fn delete(remote: &Remote, partition: &PartitionId) -> Result<(), RemoteError> {
-    let all = || remote.catalog.with(partition.key(), |it| it.all().map(|it| (it.clone(), Event::DeleteStarted)).collect());
+    let all =
+        || remote.catalog.with(partition.key(), |it| it.all().map(|it| (it.clone(), Event::DeleteStarted)).collect());
     while let Some(segments) = all()? {
         remote.delete_segments(partition, NO_EPOCH, segments).await?;
     }

@@ -17,7 +17,8 @@ const GAP_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 impl Leader<'_> {
     /// Returns true if it has deleted segments.
     pub(super) async fn expire(&self) -> Result<bool, RemoteError> {
-        let (chain, options, local_start) = (self.chain()?, self.partition.log().options(), self.partition.local_start());
+        let (chain, options, local_start) =
+            (self.chain()?, self.partition.log().options(), self.partition.local_start());
         if options.delete && self.tiering() != Tiering::Off {
             let now_ms = self.remote.logs.clock.now_ms();
             let oldest_ms = if options.retention_ms < 0 { TimestampMs::MIN } else { now_ms - options.retention_ms };
@@ -68,7 +69,8 @@ impl Leader<'_> {
         stored.retain(|it| !matches!(self.remote.catalog.state(self.id.key(), it), Ok(Some(tiering::State::Deleting))));
         let found = Chain::new(stored.iter().cloned(), chain.history(), chain.log().start..self.partition.log_end());
         // With a catalog that reaches the disk, an isolated older segment is left over from a deposed leader.
-        let is_intact = chain.covered_until(local_start) < local_start && found.covered_until(local_start) == chain.covered_until(local_start);
+        let is_intact = chain.covered_until(local_start) < local_start
+            && found.covered_until(local_start) == chain.covered_until(local_start);
         if !is_intact {
             self.remote.register(&self.id, &stored).await?;
         }

@@ -56,7 +56,17 @@ pub(super) struct Upload<'u> {
 impl<'m> Leader<'m> {
     pub(super) fn new(manager: &'m Manager, partition: &'m Arc<Partition>, epoch: LeaderEpoch) -> Leader<'m> {
         let (remote, id, now) = (&manager.remote, partition.remote_id(), tasks::now());
-        Leader { manager, remote, partition, id, epoch, failed_copy: None, copied_end: 0, next_gap_search: now, next_compaction: now }
+        Leader {
+            manager,
+            remote,
+            partition,
+            id,
+            epoch,
+            failed_copy: None,
+            copied_end: 0,
+            next_gap_search: now,
+            next_compaction: now,
+        }
     }
 
     pub(super) fn tiering(&self) -> Tiering {
@@ -81,7 +91,10 @@ impl<'m> Leader<'m> {
 
     /// A generation that shadows all segments but this one, also those of earlier leaders that the catalog has forgotten.
     pub(super) fn next_generation(&self, except: Uuid) -> Result<u64, RemoteError> {
-        let highest = self.remote.catalog.with(self.id.key(), |it| it.all().filter(|it| it.id != except).map(|it| it.generation).max())?;
+        let highest = self
+            .remote
+            .catalog
+            .with(self.id.key(), |it| it.all().filter(|it| it.id != except).map(|it| it.generation).max())?;
         Ok(highest.flatten().unwrap_or(0).max((self.epoch as u64) << 32) + 1)
     }
 
@@ -107,7 +120,14 @@ impl<'m> Leader<'m> {
             return Err(RemoteError::Outdated);
         }
         let log = self.remote.store.upload(&(segment.path(&self.id) + LOG_SUFFIX));
-        Ok(Upload { leader: self, draft, log, index: IndexBuilder::new(segment.start), checksums: ChunkChecksums::default(), _memory })
+        Ok(Upload {
+            leader: self,
+            draft,
+            log,
+            index: IndexBuilder::new(segment.start),
+            checksums: ChunkChecksums::default(),
+            _memory,
+        })
     }
 
     fn check_copying(&self, draft: &Draft) -> Result<(), RemoteError> {

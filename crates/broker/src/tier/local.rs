@@ -46,8 +46,15 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
 }
 
 /// The end of the segments that can go. Rolls the active segment if it is due, so that a quiet partition is copied too.
-fn deletable_end(log: &Log, rules: &TierRules, chain: &Chain, start: Offset, now_ms: TimestampMs) -> Result<Offset, StorageError> {
-    let tiered_end = if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
+fn deletable_end(
+    log: &Log,
+    rules: &TierRules,
+    chain: &Chain,
+    start: Offset,
+    now_ms: TimestampMs,
+) -> Result<Offset, StorageError> {
+    let tiered_end =
+        if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
     // Until then, this replica would have to copy its whole log as the leader.
     let limit = if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) };
     let mut end = start;

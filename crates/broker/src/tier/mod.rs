@@ -150,7 +150,11 @@ impl Manager {
     }
 
     /// Does one step of each kind of work that is due. Returns true if there may be more.
-    async fn round<'m>(&'m self, partition: &'m Arc<Partition>, leader: &mut Option<Leader<'m>>) -> Result<bool, RemoteError> {
+    async fn round<'m>(
+        &'m self,
+        partition: &'m Arc<Partition>,
+        leader: &mut Option<Leader<'m>>,
+    ) -> Result<bool, RemoteError> {
         if partition.log().is_tiered() {
             let _permit = self.creator.acquire().await;
             self.remote.create_catalog().await?;

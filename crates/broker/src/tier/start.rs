@@ -33,7 +33,11 @@ pub(crate) fn is_requested(tags: &UnknownTags) -> bool {
 }
 
 /// The leader's state at the segment that awaits its upload.
-pub(crate) fn respond(remote: Option<&Remote>, partition: &Partition, epoch: LeaderEpoch) -> Result<UnknownTags, ErrorCode> {
+pub(crate) fn respond(
+    remote: Option<&Remote>,
+    partition: &Partition,
+    epoch: LeaderEpoch,
+) -> Result<UnknownTags, ErrorCode> {
     let tiered_end = remote.and_then(|remote| remote.tiered_end(partition)).unwrap_or_else(|| partition.local_start());
     let state = tasks::block_in_place(|| partition.log().start_state(tiered_end.min(partition.high_watermark())));
     partition.check_leader(epoch)?;
@@ -46,7 +50,11 @@ pub(crate) fn respond(remote: Option<&Remote>, partition: &Partition, epoch: Lea
 
 fn decode(tags: &UnknownTags) -> Option<StartState> {
     let offset = Offset::from_be_bytes(*field(tags, OFFSET_TAG)?.first_chunk()?);
-    Some(StartState { offset, epochs: field(tags, EPOCHS_TAG)?.to_vec(), producers: field(tags, PRODUCERS_TAG)?.to_vec() })
+    Some(StartState {
+        offset,
+        epochs: field(tags, EPOCHS_TAG)?.to_vec(),
+        producers: field(tags, PRODUCERS_TAG)?.to_vec(),
+    })
 }
 
 /// Gets a state whenever the fetcher needs one. The fetcher retries, and logs a lasting failure.
@@ -65,7 +73,12 @@ async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, O
     let ((leader, epoch), mut unknown_tags) = (partition.current_leader(), UnknownTags::default());
     unknown_tags.push(OFFSET_TAG, Bytes::new());
     let list = |timestamp, unknown_tags| {
-        let wanted = list_offsets_request::Partition { partition_index: partition.number(), current_leader_epoch: epoch, timestamp, unknown_tags };
+        let wanted = list_offsets_request::Partition {
+            partition_index: partition.number(),
+            current_leader_epoch: epoch,
+            timestamp,
+            unknown_tags,
+        };
         remote.list_offset(leader, remote.logs.node, partition.topic_name(), wanted)
     };
     let earliest = list(EARLIEST, unknown_tags).await?;

@@ -75,7 +75,8 @@ impl Wal {
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
             let (now_ms, snapshot) = (self.logs.clock.now_ms(), image.clone());
             let encode = move || {
-                let checkpoint = Checkpoint { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
+                let checkpoint =
+                    Checkpoint { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.store.put(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
@@ -158,7 +159,9 @@ impl Wal {
                 tasks::sleep(Duration::from_millis(10)).await;
             }
         };
-        let all = async { tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets()) };
+        let all = async {
+            tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets())
+        };
         if !matches!(tasks::timeout(FLUSH_TIMEOUT, all).await, Some(((), Ok(()), Ok(()), Ok(())))) {
             tracing::warn!("stopping before the bucket is up to date; keep this broker's disks");
         }

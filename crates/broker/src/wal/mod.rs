@@ -94,7 +94,10 @@ impl Wal {
         Wal {
             store: remote.store.clone(),
             logs: remote.logs.clone(),
-            downloads: Arc::new(Downloads::new(remote.store.clone(), remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4)),
+            downloads: Arc::new(Downloads::new(
+                remote.store.clone(),
+                remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4,
+            )),
             rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),
@@ -120,7 +123,8 @@ impl Wal {
         if !is_enabled(&image, topic, "diskless.enable") {
             return false;
         }
-        let (live, set) = (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
+        let (live, set) =
+            (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
         let layers = live.layers(&self.logs.settings);
         RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
     }
@@ -145,7 +149,10 @@ impl Wal {
     }
 
     /// Runs work that waits for the disk or takes long.
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
         self.background.blocking(work).await.map_err(|_| Failure::Local("the broker is stopping".to_owned()))?
     }
 
@@ -175,9 +182,10 @@ fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
 
 /// Does the partition exist, with one of these keys set to true?
 fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> bool {
-    image.topic_by_id(topic_id).filter(|it| it.partitions.contains_key(&number)).is_some_and(|topic| {
-        keys.iter().any(|key| is_enabled(image, &topic.name, key))
-    })
+    image
+        .topic_by_id(topic_id)
+        .filter(|it| it.partitions.contains_key(&number))
+        .is_some_and(|topic| keys.iter().any(|key| is_enabled(image, &topic.name, key)))
 }
 
 fn is_diskless(image: &ClusterImage, key: Key) -> bool {

@@ -56,7 +56,10 @@ pub(super) async fn list_kept(store: &Store) -> Result<Vec<(Key, LeaderEpoch)>, 
 }
 
 fn corrupt(name: &str, reason: impl Display) -> StoreError {
-    StoreError::new(ErrorKind::Corrupt, format!("cannot decode {name}: {reason}; replace the object with a copy, or delete it"))
+    StoreError::new(
+        ErrorKind::Corrupt,
+        format!("cannot decode {name}: {reason}; replace the object with a copy, or delete it"),
+    )
 }
 
 /// Turns a missing or corrupt object into `None`.
@@ -68,7 +71,9 @@ pub(super) fn if_readable<T>(result: Result<T, StoreError>) -> Result<Option<T>,
 }
 
 /// Repeats a read that may have failed in transit. One survey makes thousands.
-pub(super) async fn retried<T, F: Future<Output = Result<T, StoreError>>>(read: impl Fn() -> F) -> Result<T, StoreError> {
+pub(super) async fn retried<T, F: Future<Output = Result<T, StoreError>>>(
+    read: impl Fn() -> F,
+) -> Result<T, StoreError> {
     let (mut corrupt, mut unavailable) = (1, 1);
     loop {
         match read().await {
@@ -122,7 +127,9 @@ async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Di
         match Directory::decode(object, size, &store.get_range(&name, size - length..size).await?) {
             Err(WalError::Incomplete(needed)) if needed <= MAX_DIRECTORY_BYTES => length = needed as u64,
             // Skipping it as corrupt would drop its records.
-            Err(error @ WalError::Version(_)) => return Err(StoreError::new(ErrorKind::Unavailable, format!("{name}: {error}"))),
+            Err(error @ WalError::Version(_)) => {
+                return Err(StoreError::new(ErrorKind::Unavailable, format!("{name}: {error}")));
+            }
             result => return result.map_err(|error| corrupt(&name, error)),
         }
     }
@@ -154,7 +161,11 @@ pub(super) async fn read_all_marks(store: &Store) -> Result<Marks, StoreError> {
 }
 
 /// The first batch of a partition of `__consumer_offsets`. It is one batch, so that a crash leaves all offsets or none.
-pub(super) fn encode_offsets(records: &[GroupRecord], epoch: LeaderEpoch, now_ms: TimestampMs) -> Result<Bytes, String> {
+pub(super) fn encode_offsets(
+    records: &[GroupRecord],
+    epoch: LeaderEpoch,
+    now_ms: TimestampMs,
+) -> Result<Bytes, String> {
     let mut builder = BatchBuilder::new(0).leader_epoch(epoch);
     for record in records {
         let (key, value) = record.to_bytes().map_err(|error| error.to_string())?.unwrap_or_default();
@@ -177,7 +188,11 @@ fn decode_offsets(bytes: &Bytes) -> Result<Vec<GroupRecord>, Box<dyn std::error:
 }
 
 /// The newest backup of one partition of `__consumer_offsets`.
-pub(super) async fn read_offsets(store: &Store, incarnation: u64, partition: i32) -> Result<Vec<GroupRecord>, StoreError> {
+pub(super) async fn read_offsets(
+    store: &Store,
+    incarnation: u64,
+    partition: i32,
+) -> Result<Vec<GroupRecord>, StoreError> {
     match newest(store, &offsets(incarnation, partition)).await? {
         Some(name) => read(store, &name, MAX_BACKUP_BYTES, |it| decode_offsets(it).map_err(|it| it.to_string())).await,
         None => Ok(Vec::new()),

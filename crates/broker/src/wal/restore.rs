@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use config::{Settings, TopicOptions};
 use groups::GroupRecord;
-use metadata::{ClusterImage, ConfigResource};
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use metadata::{ClusterImage, ConfigResource};
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
@@ -105,7 +105,9 @@ pub enum RestoreError {
     #[error("{0} holds no backup; use the vltava.store.url of a cluster that ran with vltava.backup.enable=true")]
     NoBackup(String),
     /// The id is that of the bucket's last cluster.
-    #[error("cluster {0} has already run on this bucket; choose a new cluster id, or use `vltava format` to add a node to that cluster")]
+    #[error(
+        "cluster {0} has already run on this bucket; choose a new cluster id, or use `vltava format` to add a node to that cluster"
+    )]
     UsedClusterId(String),
     /// Two restores ran at once.
     #[error("a restore with cluster id {0} has taken the bucket over; use one cluster id on all nodes")]
@@ -133,7 +135,13 @@ struct Backup {
 
 impl Restore {
     /// Formats the directories of these settings. After a dry run or an unaccepted loss, nothing has changed.
-    pub async fn run(&self, store: &Store, disk: &Disk, settings: &Settings, clock: &Clock) -> Result<Restored, RestoreError> {
+    pub async fn run(
+        &self,
+        store: &Store,
+        disk: &Disk,
+        settings: &Settings,
+        clock: &Clock,
+    ) -> Result<Restored, RestoreError> {
         if !self.dry_run {
             self.format.run(&Disk::memory(), settings, clock)?;
             if let Some(path) = directories(settings).into_iter().find(|it| disk.exists(&it.join("meta.properties"))) {
@@ -146,12 +154,18 @@ impl Restore {
     }
 
     /// Does the work in the bucket. Returns how to format the node, if the restore goes ahead.
-    pub(crate) async fn prepare(&self, store: &Store, now_ms: TimestampMs) -> Result<(Restored, Option<Format>), RestoreError> {
+    pub(crate) async fn prepare(
+        &self,
+        store: &Store,
+        now_ms: TimestampMs,
+    ) -> Result<(Restored, Option<Format>), RestoreError> {
         let (owner, cluster_id) = (read_owner(store).await?, &self.format.cluster_id);
         let incarnation = owner.incarnation + u64::from(owner.cluster_id != *cluster_id);
         let directory = objects::metadata(incarnation);
         let initial = objects::version(&directory, 0);
-        if !self.dry_run && (incarnation == 0 || objects::newest(store, &directory).await?.is_some_and(|it| it != initial)) {
+        if !self.dry_run
+            && (incarnation == 0 || objects::newest(store, &directory).await?.is_some_and(|it| it != initial))
+        {
             return Err(RestoreError::UsedClusterId(cluster_id.clone()));
         }
         let previous = format!("vltava/{}", owner.incarnation);
@@ -192,7 +206,8 @@ impl Restore {
             }
             let (records, last_contained_ms) = (self.initial_records(&backup), backup.report.metadata_ms);
             let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms };
-            let content = checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
+            let content =
+                checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
             match store.create(&initial, content).await {
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
                 _ => {}
@@ -214,9 +229,16 @@ impl Restore {
         let brokers: BTreeSet<NodeId> = self.brokers.iter().copied().collect();
         let partitions = records.iter_mut().filter_map(|it| if let Partition(it) = it { Some(it) } else { None });
         for (index, old) in partitions.enumerate() {
-            let mut replicas: Vec<NodeId> = old.replicas.iter().copied().filter(|it| !old.removing_replicas.contains(it)).collect();
+            let mut replicas: Vec<NodeId> =
+                old.replicas.iter().copied().filter(|it| !old.removing_replicas.contains(it)).collect();
             if !brokers.is_empty() {
-                replicas = brokers.iter().copied().cycle().skip(index % brokers.len()).take(replicas.len().min(brokers.len())).collect();
+                replicas = brokers
+                    .iter()
+                    .copied()
+                    .cycle()
+                    .skip(index % brokers.len())
+                    .take(replicas.len().min(brokers.len()))
+                    .collect();
             }
             let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |it| it.1);
             *old = PartitionRecord {
@@ -239,12 +261,14 @@ impl Restore {
 
 fn has_retention(image: &ClusterImage, topic: &str) -> bool {
     let defaults = set_for(image, &ConfigResource::cluster());
-    let options = TopicOptions::resolve(&set_for(image, &ConfigResource::topic(topic)), |key| defaults.get(key).cloned());
+    let options =
+        TopicOptions::resolve(&set_for(image, &ConfigResource::topic(topic)), |key| defaults.get(key).cloned());
     options.cleanup_policy.delete && options.retention_ms.max(options.retention_bytes) >= 0
 }
 
 fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
-    let replicas = records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
+    let replicas =
+        records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
     replicas.flatten().copied().collect()
 }
 
@@ -267,9 +291,22 @@ impl Backup {
             incarnation = incarnation.checked_sub(1).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
         };
         let mut image = ClusterImage::new();
-        checkpoint.records.iter().try_for_each(|it| image.apply(it)).map_err(|it| RestoreError::Invalid(it.to_string()))?;
+        checkpoint
+            .records
+            .iter()
+            .try_for_each(|it| image.apply(it))
+            .map_err(|it| RestoreError::Invalid(it.to_string()))?;
         let report = Restored { metadata_ms: checkpoint.last_contained_ms, ..Restored::default() };
-        Ok(Backup { incarnation, latest_incarnation, metadata_offset, image, unknown: BTreeSet::new(), ends: BTreeMap::new(), offsets: BTreeMap::new(), report })
+        Ok(Backup {
+            incarnation,
+            latest_incarnation,
+            metadata_offset,
+            image,
+            unknown: BTreeSet::new(),
+            ends: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            report,
+        })
     }
 
     async fn read(&mut self, store: &Store, now_ms: TimestampMs) -> Result<(), StoreError> {
@@ -291,7 +328,12 @@ impl Backup {
                 if is_tiered(&self.image, (topic.id, partition)) {
                     tiered.push(PartitionId::new(&topic.name, topic.id, partition));
                 } else {
-                    report.partitions.push(RestoredPartition { topic: topic.name.to_string(), partition, kind: "classic", ..Default::default() });
+                    report.partitions.push(RestoredPartition {
+                        topic: topic.name.to_string(),
+                        partition,
+                        kind: "classic",
+                        ..Default::default()
+                    });
                 }
             }
         }
@@ -299,7 +341,9 @@ impl Backup {
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
             found.verify(&downloads).await?;
-            found.last_seen.retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
+            found
+                .last_seen
+                .retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
             self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
             for inventory in found.partitions {
@@ -309,13 +353,21 @@ impl Backup {
                 }
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
-                report.partitions.push(RestoredPartition { topic: id.topic.to_string(), partition: id.partition, kind, offsets: plan.offsets, gaps: plan.gaps });
+                report.partitions.push(RestoredPartition {
+                    topic: id.topic.to_string(),
+                    partition: id.partition,
+                    kind,
+                    offsets: plan.offsets,
+                    gaps: plan.gaps,
+                });
             }
             if self.ends.len() == tiered.len() {
                 break;
             }
         }
-        report.unreadable.extend(self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")));
+        report.unreadable.extend(
+            self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")),
+        );
         report.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         report.unreadable.sort_unstable();
         report.unreadable.dedup();

@@ -31,7 +31,8 @@ pub(super) struct Inventory {
 
 impl Inventory {
     pub(super) fn plan(&self) -> Plan {
-        let mut plan = rebuild::plan(&self.segments.iter().map(|it| span(it)).collect::<Vec<_>>(), &self.sections, self.mark);
+        let mut plan =
+            rebuild::plan(&self.segments.iter().map(|it| span(it)).collect::<Vec<_>>(), &self.sections, self.mark);
         if !plan.unaccounted.is_empty() && self.first_incomplete.is_some_and(|start| start < plan.unaccounted.end) {
             plan.gaps.insert(0, std::mem::take(&mut plan.unaccounted));
         }
@@ -55,7 +56,8 @@ pub(super) struct Survey {
 impl Survey {
     /// Downloads the sections of every partition's log, and drops the corrupt ones.
     pub(super) async fn verify(&mut self, downloads: &Downloads) -> Result<(), StoreError> {
-        let mut planned: Vec<_> = self.partitions.iter().flat_map(|it| it.plan().pieces).map(|it| it.section.reference).collect();
+        let mut planned: Vec<_> =
+            self.partitions.iter().flat_map(|it| it.plan().pieces).map(|it| it.section.reference).collect();
         planned.sort_by_key(|it| (it.object, it.position));
         let mut rest = &planned[..];
         while !rest.is_empty() {
@@ -83,12 +85,18 @@ impl Survey {
 }
 
 /// Surveys as many of the first partitions as fit into `max_bytes`, and at least one.
-pub(super) async fn survey(store: &Store, incarnation: u64, mut wanted: &[PartitionId], max_bytes: usize) -> Result<Survey, StoreError> {
+pub(super) async fn survey(
+    store: &Store,
+    incarnation: u64,
+    mut wanted: &[PartitionId],
+    max_bytes: usize,
+) -> Result<Survey, StoreError> {
     let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
     let (mut survey, mut count) = (Survey::default(), 0);
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
     let (earlier_marks, mut is_tight) = (objects::read_all_marks(store).await?, false);
-    let is_untiered = |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
+    let is_untiered =
+        |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
     for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
         let directories = objects::read_directories(store, some).await;
         for ((id, _), directory) in some.iter().zip(directories) {
@@ -110,7 +118,9 @@ pub(super) async fn survey(store: &Store, incarnation: u64, mut wanted: &[Partit
             sections.values_mut().for_each(|found| found.retain(is_untiered));
             count = sections.values().map(Vec::len).sum();
         }
-        while let Some((last, others @ [_, ..])) = wanted.split_last().filter(|_| count * size_of::<Section>() > max_bytes) {
+        while let Some((last, others @ [_, ..])) =
+            wanted.split_last().filter(|_| count * size_of::<Section>() > max_bytes)
+        {
             count -= sections.remove(&last.key()).map_or(0, |it| it.len());
             wanted = others;
         }
@@ -121,7 +131,8 @@ pub(super) async fn survey(store: &Store, incarnation: u64, mut wanted: &[Partit
         let results = tasks::join_all(reads).await;
         for (id, result) in some.iter().zip(results) {
             let ((inventory, unreadable), key) = (result?, id.key());
-            let (sections, mark) = (sections.remove(&key).unwrap_or_default(), marks.get(&key).copied().unwrap_or_default());
+            let (sections, mark) =
+                (sections.remove(&key).unwrap_or_default(), marks.get(&key).copied().unwrap_or_default());
             survey.partitions.push(Inventory { sections, mark, ..inventory });
             survey.unreadable.extend(unreadable);
         }
@@ -138,11 +149,13 @@ async fn read_segments(store: &Store, id: &PartitionId) -> Result<(Inventory, Ve
         let names = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].map(|suffix| format!("{stem}{suffix}"));
         names.iter().all(|name| listed.binary_search_by(|it| it.name.cmp(name)).is_ok())
     };
-    let (mut manifests, incomplete): (Vec<&str>, Vec<&str>) = listed.iter().map(|it| it.name.as_str()).partition(is_complete);
+    let (mut manifests, incomplete): (Vec<&str>, Vec<&str>) =
+        listed.iter().map(|it| it.name.as_str()).partition(is_complete);
     manifests.retain(|it| it.ends_with(MANIFEST_SUFFIX));
     let first_incomplete = incomplete.iter().find_map(|name| name.rsplit('/').next()?.split('-').next()?.parse().ok());
     for some in manifests.chunks(MAX_MANIFESTS_IN_FLIGHT) {
-        let reads: Vec<_> = some.iter().map(|name| objects::read(store, name, MAX_MANIFEST_BYTES, |it| Manifest::decode(it))).collect();
+        let reads: Vec<_> =
+            some.iter().map(|name| objects::read(store, name, MAX_MANIFEST_BYTES, |it| Manifest::decode(it))).collect();
         let results = tasks::join_all(reads).await;
         for (name, result) in some.iter().zip(results) {
             match result {
@@ -153,5 +166,8 @@ async fn read_segments(store: &Store, id: &PartitionId) -> Result<(Inventory, Ve
             }
         }
     }
-    Ok((Inventory { id: id.clone(), segments, sections: Vec::new(), mark: Mark::default(), first_incomplete }, unreadable))
+    Ok((
+        Inventory { id: id.clone(), segments, sections: Vec::new(), mark: Mark::default(), first_incomplete },
+        unreadable,
+    ))
 }

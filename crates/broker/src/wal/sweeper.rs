@@ -49,7 +49,9 @@ impl Wal {
         let mut directories = vec![format!("{}/{node}", objects::wal(incarnation))];
         if first_active_broker(&image) == Some(node) {
             let brokers = store.list_directories(&objects::wal(incarnation)).await?;
-            let is_absent = |name: &String| name.rsplit('/').next().and_then(|id| id.parse().ok()).is_some_and(|id| !image.is_active(id));
+            let is_absent = |name: &String| {
+                name.rsplit('/').next().and_then(|id| id.parse().ok()).is_some_and(|id| !image.is_active(id))
+            };
             directories.extend(brokers.into_iter().filter(is_absent).chain((0..incarnation).map(objects::wal)));
         }
         let mut listed = objects::list_wal(store, directories).await?;
@@ -61,7 +63,8 @@ impl Wal {
         // A rebuild writes its `keep` object before its first mark.
         let (marks, kept) = (objects::read_all_marks(store).await?, objects::list_kept(store).await?);
         let is_needed = |id: &ObjectId, it: &Needed| {
-            let is_dropped = (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key);
+            let is_dropped =
+                (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key);
             let is_kept = kept.iter().any(|(key, epoch)| *key == it.key && it.leader_epoch < *epoch);
             let next = it.next - Offset::from(canary::planted("sweeps-untiered-records"));
             is_kept || !(is_dropped || marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, next)))
@@ -76,7 +79,12 @@ impl Wal {
                 // The smallest section is of the slowest partition, whose segment is probably tiered last.
                 let (metadata_offset, mut sections) = (directory.metadata_offset, directory.sections);
                 sections.sort_by_key(|it| it.reference.length);
-                let mut all = sections.iter().map(|it| Needed { key: it.key, leader_epoch: it.leader_epoch, next: it.next, metadata_offset });
+                let mut all = sections.iter().map(|it| Needed {
+                    key: it.key,
+                    leader_epoch: it.leader_epoch,
+                    next: it.next,
+                    metadata_offset,
+                });
                 match all.find(|it| is_needed(id, it)) {
                     Some(needed) => remembered.extend((remembered.len() < capacity).then_some((*id, needed))),
                     None => unneeded.push(id.to_string()),

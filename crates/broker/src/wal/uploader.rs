@@ -50,7 +50,9 @@ struct Part {
 
 pub(super) fn start(wal: &Arc<Wal>) {
     let setting = |key| wal.logs.settings.get_long(key) as usize;
-    let object_bytes = setting("vltava.diskless.object.bytes").min(setting("vltava.store.buffer.bytes") / 4 / MAX_PUTS_IN_FLIGHT).clamp(1, 1 << 30);
+    let object_bytes = setting("vltava.diskless.object.bytes")
+        .min(setting("vltava.store.buffer.bytes") / 4 / MAX_PUTS_IN_FLIGHT)
+        .clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
     let interval = wal.interval("vltava.diskless.interval.ms");
     let uploader = Arc::new(Uploader { wal: wal.clone(), interval, object_bytes, late_uploads: 0.into() });
@@ -66,7 +68,8 @@ impl Uploader {
             self.due(last).await;
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let (incarnation, logs) = (self.owned(Duration::MAX).await, &self.wal.logs);
-            let object = ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
+            let object =
+                ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
             last = Some(tasks::now());
             let uploader = self.clone();
             let Ok(parts) = self.wal.background.blocking(move || uploader.collect(object)).await else { return };
@@ -139,7 +142,12 @@ impl Uploader {
         parts
     }
 
-    fn read(&self, partition: &Arc<Partition>, left: &mut usize, parts: &mut Vec<Part>) -> Result<(), Box<dyn std::error::Error>> {
+    fn read(
+        &self,
+        partition: &Arc<Partition>,
+        left: &mut usize,
+        parts: &mut Vec<Part>,
+    ) -> Result<(), Box<dyn std::error::Error>> {
         let Some((run, mut first, awaits_tiering)) = partition.take_upload() else { return Ok(()) };
         if partition.log().closed_end() < awaits_tiering {
             partition.log().roll()?;
@@ -147,7 +155,9 @@ impl Uploader {
         let (now, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         while first < end && *left > 0 && parts.len() < MAX_SECTIONS {
             let read = read_section(partition, first, *left as u32);
-            if !partition.advance_upload(&run, read.as_ref().ok().and_then(Option::as_ref).map_or(first, |it| it.0.next)) {
+            if !partition
+                .advance_upload(&run, read.as_ref().ok().and_then(Option::as_ref).map_or(first, |it| it.0.next))
+            {
                 break;
             }
             let Some((section, records)) = read? else { break };
@@ -222,7 +232,11 @@ impl Uploader {
 }
 
 /// The batches from `first` on that have one leader epoch.
-fn read_section(partition: &Partition, first: Offset, max_bytes: u32) -> Result<Option<(Section, Bytes)>, Box<dyn std::error::Error>> {
+fn read_section(
+    partition: &Partition,
+    first: Offset,
+    max_bytes: u32,
+) -> Result<Option<(Section, Bytes)>, Box<dyn std::error::Error>> {
     let mut section = Section {
         key: partition.remote_key(),
         batch_epoch: NO_EPOCH,
@@ -240,7 +254,8 @@ fn read_section(partition: &Partition, first: Offset, max_bytes: u32) -> Result<
             return Ok(Some((section, Bytes::copy_from_slice(&records[..length]))));
         }
         batch.check_crc()?;
-        (section.batch_epoch, section.next, length) = (batch.leader_epoch(), batch.next_offset(), length + batch.bytes().len());
+        (section.batch_epoch, section.next, length) =
+            (batch.leader_epoch(), batch.next_offset(), length + batch.bytes().len());
     }
     Ok((section.next > first).then_some((section, records)))
 }

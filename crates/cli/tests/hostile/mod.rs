@@ -46,8 +46,15 @@ const TABLE: &[&[Row]] = &[
     logins::ROWS,
 ];
 /// These need certificates, tokens, files and listeners that the test has made, or depend on the state of a new node.
-const OWN: &[&[Row]] =
-    &[encrypted::ROWS, tokens::ROWS, settings::ROWS, controller::ROWS, quorum::ROWS, share_groups::ROWS, newer_apis::ROWS];
+const OWN: &[&[Row]] = &[
+    encrypted::ROWS,
+    tokens::ROWS,
+    settings::ROWS,
+    controller::ROWS,
+    quorum::ROWS,
+    share_groups::ROWS,
+    newer_apis::ROWS,
+];
 /// The short form omits these large rows. Other rows have compression bombs and long arrays too, and the test `memory`
 /// creates partitions and transactional ids up to their limits.
 const LARGE: &[&str] = &[

@@ -61,10 +61,18 @@ impl Admin {
     ) -> Each<NodeId, Each<String, LogDir>> {
         let topics: Option<Vec<_>> = partitions.map(|partitions| {
             let topics = by_topic(partitions).into_iter();
-            topics.map(|(topic, partitions)| wire::describe_log_dirs_request::Topic { topic, partitions, ..Default::default() }).collect()
+            topics
+                .map(|(topic, partitions)| wire::describe_log_dirs_request::Topic {
+                    topic,
+                    partitions,
+                    ..Default::default()
+                })
+                .collect()
         });
         let call = Call::new("describe_log_dirs", |code| code.is_retriable()).keys_per_request(1);
-        let build = |_: &[NodeId], _| Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() });
+        let build = |_: &[NodeId], _| {
+            Ok(DescribeLogDirsRequest { topics: topics.clone(), ..DescribeLogDirsRequest::default() })
+        };
         self.rounds(call, Route::Node(|node| Some(*node)), brokers, build, |nodes, response| {
             let refused = refusal_of(response.error_code, None);
             let outcome: Answer<Each<String, LogDir>> = match refused {

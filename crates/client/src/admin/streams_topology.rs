@@ -102,6 +102,9 @@ mod tests {
         (store.processor.name, store.processor.stores) = ("b".into(), vec!["y".into(), "x".into()]);
         let text = text(&topology).concat();
         let lines: Vec<&str> = text.lines().skip(2).map(str::trim).collect();
-        assert_eq!(lines, ["Source: a (topics: [])", "--> b", "Processor: b (stores: [x, y])", "--> none", "<-- a", ""]);
+        assert_eq!(
+            lines,
+            ["Source: a (topics: [])", "--> b", "Processor: b (stores: [x, y])", "--> none", "<-- a", ""]
+        );
     }
 }

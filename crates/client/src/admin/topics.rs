@@ -271,11 +271,12 @@ impl Admin {
     pub async fn describe_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
         const CALL: &str = "describe_all_topics";
         let build = |_: &[()], _| Ok(MetadataRequest { topics: None, ..MetadataRequest::default() });
-        let outcome = self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
-            let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
-            topics.sort_by(|a, b| a.name.cmp(&b.name));
-            vec![((), answer(response.error_code, None, topics))]
-        });
+        let outcome =
+            self.rounds(Call::new(CALL, |code| code.is_retriable()), Route::Any, [()], build, |_, response| {
+                let mut topics: Vec<TopicDescription> = response.topics.into_iter().flat_map(known_topic).collect();
+                topics.sort_by(|a, b| a.name.cmp(&b.name));
+                vec![((), answer(response.error_code, None, topics))]
+            });
         only(CALL, outcome.await)
     }
 

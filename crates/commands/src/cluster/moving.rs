@@ -83,7 +83,8 @@ impl<'a> Run<'a> {
         }
         let throttle = Throttle::new(snapshot, flags.throttle);
         let findings = throttle.conflict().into_iter().collect();
-        let mut run = Run { flags, goal, snapshot, throttle, resumed: run::in_progress(snapshot), moves: Vec::new(), findings };
+        let mut run =
+            Run { flags, goal, snapshot, throttle, resumed: run::in_progress(snapshot), moves: Vec::new(), findings };
         if !flags.cancel {
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };

@@ -53,9 +53,15 @@ impl Configure {
         ];
         pairs.extend(flags.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).chain(self.config));
         if let Some((key, _)) = pairs.iter().find(|(_, value)| value.len() > wire::MAX_TEXT_LENGTH) {
-            return Err(Failure::usage(format!("{key} is longer than 32 KiB; a trust store needs only the source's CA")));
+            return Err(Failure::usage(format!(
+                "{key} is longer than 32 KiB; a trust store needs only the source's CA"
+            )));
         }
-        let settings = pairs.into_iter().map(|(name, value)| Setting { name: name.into(), value: value.into(), ..Default::default() });
+        let settings = pairs.into_iter().map(|(name, value)| Setting {
+            name: name.into(),
+            value: value.into(),
+            ..Default::default()
+        });
         let (dry_run, truncate) = (self.dry_run, self.truncate);
         let request = MirrorRequest { settings: settings.collect(), dry_run, truncate, ..self.mirror.request(action) };
         let response = health::mirrors::request(admin, &request).await?;
@@ -71,8 +77,12 @@ impl Configure {
             table.row([topic.name.to_string(), topic.partitions.len().to_string(), action]);
         }
         report.table(&table, "no topics to add");
-        let (groups, done) = (counted(mirror.group_count, "group"), if dry_run { "checked, nothing changed" } else { done });
-        report.line(format!("mirror {}: {done}; source cluster {}, {groups} with offsets", mirror.name, mirror.source_cluster_id));
+        let (groups, done) =
+            (counted(mirror.group_count, "group"), if dry_run { "checked, nothing changed" } else { done });
+        report.line(format!(
+            "mirror {}: {done}; source cluster {}, {groups} with offsets",
+            mirror.name, mirror.source_cluster_id
+        ));
         Ok(report)
     }
 }

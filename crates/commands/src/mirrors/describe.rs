@@ -43,7 +43,14 @@ pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
     for it in &mirrors {
         let (topics, problems) = (it.topics.len().to_string(), health::mirrors::findings(it).len().to_string());
-        table.row([it.name.to_string(), it.state.to_string(), it.source_cluster_id.to_string(), topics, dash(total_lag(it)), problems]);
+        table.row([
+            it.name.to_string(),
+            it.state.to_string(),
+            it.source_cluster_id.to_string(),
+            topics,
+            dash(total_lag(it)),
+            problems,
+        ]);
     }
     report.table(&table, "no mirrors");
     report.set("mirrors", mirrors.iter().map(document).collect::<Vec<_>>());
@@ -78,7 +85,13 @@ impl Describe {
 pub(super) fn topics(mirror: &Mirror) -> Table {
     let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "LAG-SECONDS"]);
     for it in &mirror.topics {
-        table.row([it.name.to_string(), it.state.to_string(), it.partitions.len().to_string(), dash(known(it.lag_records)), seconds(it.lag_ms)]);
+        table.row([
+            it.name.to_string(),
+            it.state.to_string(),
+            it.partitions.len().to_string(),
+            dash(known(it.lag_records)),
+            seconds(it.lag_ms),
+        ]);
     }
     table
 }

@@ -20,7 +20,11 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
         return Err(Failure::usage(format!("{} does not set the source's bootstrap.servers", file.display())));
     }
     if let (Some(location), None) = (value(&pairs, TRUST_STORE), value(&pairs, "ssl.truststore.certificates")) {
-        let roots = store::roots(&bytes(location)?, kind(&pairs, "ssl.truststore.type")?, value(&pairs, "ssl.truststore.password"));
+        let roots = store::roots(
+            &bytes(location)?,
+            kind(&pairs, "ssl.truststore.type")?,
+            value(&pairs, "ssl.truststore.password"),
+        );
         let text = certificates(&roots.map_err(|error| Failure::new(error).about(location))?);
         pairs.retain(|(key, _)| !key.starts_with("ssl.truststore."));
         pairs::set(&mut pairs, "ssl.truststore.certificates", &text);
@@ -35,23 +39,26 @@ pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
         pairs::set(&mut pairs, "ssl.keystore.certificate.chain", &certificates(&chain));
         pairs::set(&mut pairs, "ssl.keystore.key", &pem(label, key.secret_der()));
     }
-    pairs.retain(|(key, _)| ![TRUST_STORE, KEY_STORE, "ssl.certificate.location", "ssl.key.location"].contains(&key.as_str()));
+    pairs.retain(|(key, _)| {
+        ![TRUST_STORE, KEY_STORE, "ssl.certificate.location", "ssl.key.location"].contains(&key.as_str())
+    });
     Ok(pairs)
 }
 
 /// The client's key and certificates, if they are in files.
 fn identity(pairs: &Pairs) -> Result<Option<Identity>, Failure> {
     let password = value(pairs, KEY_PASSWORD);
-    let (location, read) = match [KEY_STORE, "ssl.key.location", "ssl.certificate.location"].map(|key| value(pairs, key)) {
-        _ if value(pairs, "ssl.keystore.key").is_some() => return Ok(None),
-        [None, None, None] => return Ok(None),
-        [Some(location), ..] => {
-            let (kind, store_password) = (kind(pairs, "ssl.keystore.type")?, value(pairs, "ssl.keystore.password"));
-            (location, store::identity(&bytes(location)?, kind, store_password, password))
-        }
-        [None, Some(key), Some(chain)] => (key, store::identity_of_pem(&bytes(key)?, &bytes(chain)?, password)),
-        _ => return Err(Failure::usage("ssl.certificate.location and ssl.key.location must be set together")),
-    };
+    let (location, read) =
+        match [KEY_STORE, "ssl.key.location", "ssl.certificate.location"].map(|key| value(pairs, key)) {
+            _ if value(pairs, "ssl.keystore.key").is_some() => return Ok(None),
+            [None, None, None] => return Ok(None),
+            [Some(location), ..] => {
+                let (kind, store_password) = (kind(pairs, "ssl.keystore.type")?, value(pairs, "ssl.keystore.password"));
+                (location, store::identity(&bytes(location)?, kind, store_password, password))
+            }
+            [None, Some(key), Some(chain)] => (key, store::identity_of_pem(&bytes(key)?, &bytes(chain)?, password)),
+            _ => return Err(Failure::usage("ssl.certificate.location and ssl.key.location must be set together")),
+        };
     read.map(Some).map_err(|error| Failure::new(error).about(location))
 }
 
@@ -60,7 +67,8 @@ fn bytes(location: &str) -> Result<Vec<u8>, Failure> {
 }
 
 fn kind(pairs: &Pairs, key: &str) -> Result<StoreKind, Failure> {
-    StoreKind::parse(value(pairs, key).unwrap_or("JKS")).ok_or_else(|| Failure::usage(format!("{key} must be PEM, PKCS12 or JKS")))
+    StoreKind::parse(value(pairs, key).unwrap_or("JKS"))
+        .ok_or_else(|| Failure::usage(format!("{key} must be PEM, PKCS12 or JKS")))
 }
 
 fn certificates(all: &[CertificateDer<'_>]) -> String {

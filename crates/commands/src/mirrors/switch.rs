@@ -84,7 +84,8 @@ impl Switch {
             }
             _ => {}
         }
-        let outcome = if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
+        let outcome =
+            if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
         report.line(format!("mirror {}: {} {outcome}", mirror.name, counted(mirror.topics.len(), "topic")));
         Ok(report)
     }
@@ -102,7 +103,9 @@ impl Switch {
             };
             let line = terminal::visible(&format!("waiting: {reason}"));
             if std::io::stderr().is_terminal() {
-                terminal::progress(&line.chars().take(terminal::width().unwrap_or(80).saturating_sub(1)).collect::<String>());
+                terminal::progress(
+                    &line.chars().take(terminal::width().unwrap_or(80).saturating_sub(1)).collect::<String>(),
+                );
             } else if Instant::now() >= next_line {
                 terminal::note(&line);
                 next_line = Instant::now() + LINE_INTERVAL;
@@ -132,11 +135,15 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
         Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(1_000))),
         None => "after the last fetch".to_owned(),
     };
-    report.line(format!("may be lost: {} seen at the source, and whatever it accepted {period}", counted(missing, "record")));
+    report.line(format!(
+        "may be lost: {} seen at the source, and whatever it accepted {period}",
+        counted(missing, "record")
+    ));
     let aborted = mirror.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.aborted_transactions > 0).count();
     if aborted > 0 {
         let partitions = counted(aborted, "partition");
-        report.line(format!("open transactions were aborted in {partitions}; they may be committed in other partitions"));
+        report
+            .line(format!("open transactions were aborted in {partitions}; they may be committed in other partitions"));
     }
     report.line("consumers may read again what they read after their offsets were last copied");
 }

@@ -27,7 +27,12 @@ pub struct RemoteLogTopic {
 
 impl RemoteLogTopic {
     pub(crate) fn with_replicas(replication_factor: i16) -> RemoteLogTopic {
-        RemoteLogTopic { partitions: 50, replication_factor, min_isr: replication_factor.min(2).into(), retention_ms: -1 }
+        RemoteLogTopic {
+            partitions: 50,
+            replication_factor,
+            min_isr: replication_factor.min(2).into(),
+            retention_ms: -1,
+        }
     }
 
     pub(crate) fn from_pairs(pairs: &Pairs, default_replicas: i16) -> Result<RemoteLogTopic, ConfigError> {

@@ -198,7 +198,9 @@ fn parse_url(url: &str) -> Result<StoreConfig, ConfigError> {
         "file" if rest.len() > 1 && (rest.starts_with('/') || rest.starts_with("./")) => {
             return Ok(StoreConfig::new(StoreProvider::File, rest, ""));
         }
-        "http" | "https" => return Err(invalid(URL, url, "s3://bucket/prefix, with the server in vltava.store.endpoint")),
+        "http" | "https" => {
+            return Err(invalid(URL, url, "s3://bucket/prefix, with the server in vltava.store.endpoint"));
+        }
         _ => {
             let forms = "s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory";
             return Err(invalid(URL, url, forms));
@@ -222,7 +224,9 @@ fn is_endpoint(url: &str) -> bool {
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     let (host, port) = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).unwrap_or((authority, "0"));
     let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok());
-    (ipv6.is_some() || is_host_part(host)) && port.parse::<u16>().is_ok() && path.split_terminator('/').all(is_host_part)
+    (ipv6.is_some() || is_host_part(host))
+        && port.parse::<u16>().is_ok()
+        && path.split_terminator('/').all(is_host_part)
 }
 
 fn value<'a>(pairs: &'a Pairs, key: &str) -> Option<&'a str> {

@@ -1,7 +1,9 @@
 //! The keys of the store, of Aiven's plug-in, and of tiered and diskless topics.
 
 use super::*;
-use crate::{BrokerLayers, RemoteOptions, Settings, TopicOptions, resolve_topic, validate_topic, validate_topic_change};
+use crate::{
+    BrokerLayers, RemoteOptions, Settings, TopicOptions, resolve_topic, validate_topic, validate_topic_change,
+};
 
 const AIVEN: &str = "remote.log.storage.system.enable=true \
                      remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager \
@@ -97,7 +99,9 @@ fn the_stores_memory_comes_out_of_the_other_limits() {
 fn a_diskless_topic_has_and_shows_its_own_defaults() {
     let (settings, nothing) = (Settings::zero_configuration(), Pairs::new());
     let layers = BrokerLayers { dynamic_broker: &nothing, dynamic_default: &nothing, settings: &settings };
-    for (own, local) in [("", 300_000), ("retention.ms=-1", 300_000), ("retention.ms=9", -2), ("local.retention.ms=7", 7)] {
+    for (own, local) in
+        [("", 300_000), ("retention.ms=-1", 300_000), ("retention.ms=9", -2), ("local.retention.ms=7", 7)]
+    {
         let own = pairs(&format!("diskless.enable=true {own}"));
         let options = TopicOptions::resolve(&own, |name| layers.value(name));
         assert!(options.remote_storage_enable);

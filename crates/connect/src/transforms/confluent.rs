@@ -18,7 +18,8 @@ fn path(config: &Config, key: &str) -> Result<Path, ConfigError> {
 
 pub(super) fn filter_keys() -> Vec<Key> {
     vec![
-        key("filter.condition", "A JSONPath, such as `$[?(@.total > 10)]`. It matches if it selects a value.").required(),
+        key("filter.condition", "A JSONPath, such as `$[?(@.total > 10)]`. It matches if it selects a value.")
+            .required(),
         key("filter.type", "What becomes of a record that matches.").one_of(&["include", "exclude"]).required(),
         key(MISSING, "What becomes of a record that is null or lacks a field of the condition.")
             .one_of(&["fail", "include", "exclude"])
@@ -57,8 +58,11 @@ impl Transform for Filter {
 pub(super) fn topic_keys() -> Vec<Key> {
     vec![
         key("field", "The field or header with the topic. Without it, the whole key or value is the topic."),
-        key("field.format", "Whether `field` is a name or a JSONPath.").one_of(&["PLAIN", "JSON_PATH"]).default("PLAIN"),
-        Key::new("skip.missing.or.null", KeyType::Boolean, "Whether a record without it keeps its topic.").default("false"),
+        key("field.format", "Whether `field` is a name or a JSONPath.")
+            .one_of(&["PLAIN", "JSON_PATH"])
+            .default("PLAIN"),
+        Key::new("skip.missing.or.null", KeyType::Boolean, "Whether a record without it keeps its topic.")
+            .default("false"),
     ]
 }
 
@@ -93,12 +97,16 @@ impl Transform for ExtractTopic {
         };
         record.topic = match found.filter(|value| !value.is_null() && value.as_str() != Some("")) {
             None if self.skips_missing => return Ok(Verdict::Keep),
-            None => return Err(Error::data("the topic is missing or null; check `field`, or set `skip.missing.or.null`")),
+            None => {
+                return Err(Error::data("the topic is missing or null; check `field`, or set `skip.missing.or.null`"));
+            }
             // Topics are cached, so they must not share the record's buffer.
             Some(Value::String(text)) => Text::from(&**text),
             Some(Value::Bytes(bytes)) => std::str::from_utf8(bytes).map_err(Error::data)?.into(),
             Some(value) if value.as_i64().is_some() || matches!(value, Value::Boolean(_)) => value.to_string().into(),
-            Some(value) => return Err(Error::data(format!("a topic cannot be a {}; check `field`", value.type_name()))),
+            Some(value) => {
+                return Err(Error::data(format!("a topic cannot be a {}; check `field`", value.type_name())));
+            }
         };
         Ok(Verdict::Keep)
     }

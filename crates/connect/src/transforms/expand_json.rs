@@ -24,7 +24,8 @@ const MIXED: &str = "the items of an array have no common type";
 type Result<T> = std::result::Result<T, &'static str>;
 
 pub(super) fn keys() -> [Key; 4] {
-    let choice = |name, choices: [&str; 2], doc| Key::new(name, KeyType::String, doc).one_of(&choices).default(choices[0]);
+    let choice =
+        |name, choices: [&str; 2], doc| Key::new(name, KeyType::String, doc).one_of(&choices).default(choices[0]);
     [
         Key::new(EXPAND, KeyType::Boolean, "Whether a payload with a JSON object becomes a struct.").default("false"),
         choice(NULLS, ["ignore", "optional_bytes"], "Whether that struct leaves out nulls."),
@@ -128,7 +129,8 @@ impl Expander {
             let path = name.map_or_else(|| key.to_owned(), |name| format!("{name}.{key}"));
             members.extend(self.infer(Some(&path), value)?.map(|schema| Field::new(key, schema)));
         }
-        let schema = fields::with_fields(&Schema::structure([]), members).map_err(|_| "two fields would share a name")?;
+        let schema =
+            fields::with_fields(&Schema::structure([]), members).map_err(|_| "two fields would share a name")?;
         Ok(schema.with(|parts| (parts.optional, parts.name) = (true, name.map(Into::into))))
     }
 
@@ -168,7 +170,9 @@ impl Expander {
                     match key.as_str().and_then(|name| schema.field_index(name)) {
                         Some(_) if value.is_null() => {}
                         Some(index) => values[index] = self.convert(value, &members[index].schema, budget)?,
-                        None if value.is_null() => self.warnings.warn(NULLS, "a null was left out; set `optional_bytes`"),
+                        None if value.is_null() => {
+                            self.warnings.warn(NULLS, "a null was left out; set `optional_bytes`")
+                        }
                         None => self.warnings.warn(EMPTY_ARRAYS, "an empty array was left out; set `optional_string`"),
                     }
                 }

@@ -18,7 +18,8 @@ pub(super) fn keys(field: &str) -> Vec<Key> {
     vec![
         key("topic.regex", "A regular expression that must match the whole topic.").required(),
         key("topic.replacement", "The new topic, with `$1` or `${name}` for groups.").required(),
-        Key::new("key.enforce.uniqueness", KeyType::Boolean, "Whether to add the old topic to the key.").default("true"),
+        Key::new("key.enforce.uniqueness", KeyType::Boolean, "Whether to add the old topic to the key.")
+            .default("true"),
         key(FIELD, "The name of that field.").default(field),
         key("key.field.regex", "A regular expression for the old topic."),
         key("key.field.replacement", "The field's value, if the old topic matches."),

@@ -62,11 +62,27 @@ const TRANSFORMS: &[(&str, Keys, Constructor)] = &[
     ("TimestampRouter", routers::timestamp_keys, Record(routers::new_timestamp)),
     ("ValueToKey", value_to_key::keys, Record(value_to_key::new)),
     ("io.debezium.transforms.ExtractNewRecordState", new_record_state::keys, Record(new_record_state::new)),
-    ("io.debezium.transforms.ByLogicalTableRouter", || logical_router::keys("__dbz__physicalTableIdentifier"), Record(logical_router::new)),
-    ("io.debezium.transforms.ToLogicalTopicRouter", || logical_router::keys("__dbz__sourceIdentifier"), Record(logical_router::new)),
+    (
+        "io.debezium.transforms.ByLogicalTableRouter",
+        || logical_router::keys("__dbz__physicalTableIdentifier"),
+        Record(logical_router::new),
+    ),
+    (
+        "io.debezium.transforms.ToLogicalTopicRouter",
+        || logical_router::keys("__dbz__sourceIdentifier"),
+        Record(logical_router::new),
+    ),
     ("io.debezium.transforms.outbox.EventRouter", outbox::keys, Record(outbox::new)),
-    ("io.confluent.connect.transforms.ExtractTopic", confluent::topic_keys, KeyOrValue(|config, side| confluent::new_topic(config, Some(side)))),
-    ("io.confluent.connect.transforms.ExtractTopic$Header", confluent::topic_keys, Record(|config| confluent::new_topic(config, None))),
+    (
+        "io.confluent.connect.transforms.ExtractTopic",
+        confluent::topic_keys,
+        KeyOrValue(|config, side| confluent::new_topic(config, Some(side))),
+    ),
+    (
+        "io.confluent.connect.transforms.ExtractTopic$Header",
+        confluent::topic_keys,
+        Record(|config| confluent::new_topic(config, None)),
+    ),
     ("io.confluent.connect.transforms.Filter", confluent::filter_keys, KeyOrValue(confluent::new_filter)),
     ("io.confluent.connect.transforms.TombstoneHandler", confluent::tombstone_keys, Record(confluent::new_tombstone)),
 ];

@@ -31,7 +31,9 @@ pub(super) fn keys() -> Vec<Key> {
         key(VERSION, "The column for the version of the envelope's schema."),
         key("table.field.event.type", "Not used.").default("type").ignored("Debezium does not use it either"),
         Key::new(ADDITIONAL, KeyType::List, "More columns, each as `COLUMN:header|envelope|partition[:ALIAS]`."),
-        key("table.field.additional.missing", "Whether a row must have them.").one_of(&["error", "ignore"]).default("error"),
+        key("table.field.additional.missing", "Whether a row must have them.")
+            .one_of(&["error", "ignore"])
+            .default("error"),
         flag("table.fields.additional.error.on.missing", "The older key for the same.").default("true"),
         key(ON_UPDATE, "With `fatal`, an update is an error. Otherwise it is dropped with a warning.")
             .alias("debezium.op.invalid.behavior")
@@ -105,7 +107,9 @@ struct EventRouter {
 fn column(row: &Struct, key: &str, name: &str) -> Result<(Schema, Value)> {
     let found = row.schema.fields().iter().zip(&row.values).find(|(field, _)| *field.name == *name);
     let (field, value) = found.ok_or_else(|| {
-        Error::data(format!("`{key}`: the row has no column `{name}`; correct it, or exclude other tables with a predicate"))
+        Error::data(format!(
+            "`{key}`: the row has no column `{name}`; correct it, or exclude other tables with a predicate"
+        ))
     })?;
     Ok((field.schema.clone(), value.clone()))
 }

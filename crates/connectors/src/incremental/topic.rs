@@ -37,14 +37,24 @@ pub(crate) fn start(context: &ConnectorContext, stored: Option<Position>) -> Opt
 }
 
 /// Reads until the receiver is dropped. A failure is a warning, because the changes must continue to flow.
-pub(crate) async fn read(context: ConnectorContext, host: Arc<dyn TaskHost>, mut position: Position, signals: mpsc::Sender<Received>) {
+pub(crate) async fn read(
+    context: ConnectorContext,
+    host: Arc<dyn TaskHost>,
+    mut position: Position,
+    signals: mpsc::Sender<Received>,
+) {
     while let Err(error) = consume(&context, &*host, &mut position, &signals).await {
         context.config.warnings().warn("signal.kafka.topic", error.context("cannot read signals"));
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
-async fn consume(context: &ConnectorContext, host: &dyn TaskHost, position: &mut Position, signals: &mpsc::Sender<Received>) -> Result<()> {
+async fn consume(
+    context: &ConnectorContext,
+    host: &dyn TaskHost,
+    position: &mut Position,
+    signals: &mpsc::Sender<Received>,
+) -> Result<()> {
     let (mut consumer, partition) = (consumer(context)?, TopicPartition::new(position.topic.as_str(), 0));
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
@@ -58,7 +68,8 @@ async fn consume(context: &ConnectorContext, host: &dyn TaskHost, position: &mut
                 host.skip_at(&format_args!("{partition} at offset {}", record.offset), 1, reason);
             } else if is_own {
                 let signal = serde_json::from_slice(record.value.as_deref().unwrap_or_default());
-                let signal = signal.map_err(|why| Error::data(format!("{partition} at offset {}: {why}", record.offset)));
+                let signal =
+                    signal.map_err(|why| Error::data(format!("{partition} at offset {}: {why}", record.offset)));
                 if signals.send((signal, position.clone())).await.is_err() {
                     return Ok(());
                 }

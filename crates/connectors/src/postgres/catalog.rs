@@ -231,7 +231,8 @@ impl Catalog {
 
     /// A column that the user declares to be unique, if it exists.
     pub(super) async fn column_as_key(&self, table: u32, column: &str) -> Result<Option<UniqueKey>> {
-        let sql = "SELECT ARRAY[attname::text], ARRAY[format_type(atttypid, atttypmod)], attnotnull, false, false, false
+        let sql =
+            "SELECT ARRAY[attname::text], ARRAY[format_type(atttypid, atttypmod)], attnotnull, false, false, false
             FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2 AND attnum > 0";
         self.query(sql, &[&table, &column]).await?.first().map(unique_key).transpose()
     }

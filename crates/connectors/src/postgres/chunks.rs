@@ -115,7 +115,14 @@ impl Reader {
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let (columns, estimated_rows) = (self.key.columns.clone(), self.listed.estimated_rows);
-            *progress = Progress { columns, order, estimated_rows, restarts: progress.restarts, maximum: self.maximum().await?, ..Progress::default() };
+            *progress = Progress {
+                columns,
+                order,
+                estimated_rows,
+                restarts: progress.restarts,
+                maximum: self.maximum().await?,
+                ..Progress::default()
+            };
         }
         let (mut window, mut next) = (Window::new(), Progress { moved: Vec::new(), ..progress.clone() });
         self.read_range(&mut window, &mut next).await?;

@@ -97,7 +97,9 @@ async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -
     while slot::find(catalog, name).await?.and_then(|slot| slot.confirmed) < Some(end) {
         if tokio::time::Instant::now() >= deadline {
             let remedy = format!("repeat it when the task has caught up, or set `{SIGNAL_TABLE}`");
-            return Err(Error::failed(format!("the task did not confirm the signal in {DELIVERY_TIMEOUT:?}; {remedy}")));
+            return Err(Error::failed(format!(
+                "the task did not confirm the signal in {DELIVERY_TIMEOUT:?}; {remedy}"
+            )));
         }
         tokio::time::sleep(DELIVERY_POLL_INTERVAL).await;
     }

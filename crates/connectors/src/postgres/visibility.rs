@@ -33,7 +33,9 @@ impl Visibility {
     pub(super) fn parse(text: &str) -> Result<Visibility> {
         let ids = text.split_terminator([':', ',']).skip(1).map(|id| id.parse::<u64>().ok().map(|id| id as u32));
         let ids: Vec<u32> = ids.collect::<Option<_>>().unwrap_or_default();
-        let [oldest, end, running @ ..] = &ids[..] else { return Err(Error::failed(format!("`{text}` is no snapshot"))) };
+        let [oldest, end, running @ ..] = &ids[..] else {
+            return Err(Error::failed(format!("`{text}` is no snapshot")));
+        };
         // A standby does not list the running transactions.
         let is_standby = text.starts_with('t');
         Ok(Visibility { is_standby, end: if is_standby { *oldest } else { *end }, running: running.to_vec() })

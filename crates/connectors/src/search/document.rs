@@ -135,11 +135,16 @@ impl Encoder {
         let (fields, value) = (self.config.list(TIMESTAMP_FIELD), &record.value.value);
         let time = match fields.is_empty() {
             true => record.timestamp_ms.map(Value::from),
-            false => fields.into_iter().chain([TIMESTAMP]).find_map(|it| value.get(it).filter(|it| !it.is_null())).cloned(),
+            false => {
+                fields.into_iter().chain([TIMESTAMP]).find_map(|it| value.get(it).filter(|it| !it.is_null())).cloned()
+            }
         };
-        let time = time.ok_or_else(|| Error::data(format!("the record has no timestamp; check `{TIMESTAMP_FIELD}`")))?;
+        let time =
+            time.ok_or_else(|| Error::data(format!("the record has no timestamp; check `{TIMESTAMP_FIELD}`")))?;
         if value.get(TIMESTAMP).is_some_and(|own| !own.is_null() && *own != time) {
-            self.config.warnings().warn(TIMESTAMP_FIELD, "a record's `@timestamp` was replaced; list it first to keep it");
+            self.config
+                .warnings()
+                .warn(TIMESTAMP_FIELD, "a record's `@timestamp` was replaced; list it first to keep it");
         }
         Ok(time)
     }
@@ -150,7 +155,8 @@ impl Encoder {
         Ok(match (value, schema.map(|schema| &schema.kind)) {
             (Value::Struct(row), _) => {
                 let members = row.schema.fields().iter().zip(&row.values);
-                let members = members.map(|(field, it)| Ok((Value::from(field.name.clone()), inner(&field.schema, it)?)));
+                let members =
+                    members.map(|(field, it)| Ok((Value::from(field.name.clone()), inner(&field.schema, it)?)));
                 Value::Map(members.collect::<Result<_>>()?)
             }
             (Value::Array(items), Some(Type::Array(item))) => {
@@ -190,10 +196,11 @@ fn id(key: &Value) -> Result<String> {
 }
 
 fn version(record: &Record, name: &str) -> Result<i64> {
-    let version = record.headers.iter().rfind(|header| *header.key == *name).and_then(|header| match &header.data.value {
-        Value::Bytes(bytes) => std::str::from_utf8(bytes).ok()?.parse::<i64>().ok(),
-        value => value.to_string().parse().ok(),
-    });
+    let version =
+        record.headers.iter().rfind(|header| *header.key == *name).and_then(|header| match &header.data.value {
+            Value::Bytes(bytes) => std::str::from_utf8(bytes).ok()?.parse::<i64>().ok(),
+            value => value.to_string().parse().ok(),
+        });
     let invalid = || Error::data(format!("`{VERSION_HEADER}`: the header `{name}` must be an integer of 0 or more"));
     version.filter(|version| *version >= 0).ok_or_else(invalid)
 }

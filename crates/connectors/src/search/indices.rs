@@ -70,9 +70,12 @@ impl Indices {
             topic.strip_prefix(['-', '_']).unwrap_or(topic).to_lowercase()
         };
         // The server would read some of these as a list, a pattern or an API.
-        let has_syntax = name.starts_with(['-', '_', '+']) || name.contains(|letter: char| "\\/*?\"<>|, #:".contains(letter));
+        let has_syntax =
+            name.starts_with(['-', '_', '+']) || name.contains(|letter: char| "\\/*?\"<>|, #:".contains(letter));
         if has_syntax || name.len() > MAX_NAME_BYTES || matches!(&*name, "" | "." | "..") {
-            return Err(Error::data(format!("`{name:.300}` is no valid index name; rename the topic with RegexRouter")));
+            return Err(Error::data(format!(
+                "`{name:.300}` is no valid index name; rename the topic with RegexRouter"
+            )));
         }
         Ok(name)
     }
@@ -115,7 +118,9 @@ fn mapping(schema: &Schema, is_compact: bool) -> Value {
         (_, Type::Float32) => "float",
         (_, Type::Boolean) => "boolean",
         (_, Type::Bytes) => "binary",
-        (_, Type::String) => return json!({"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}),
+        (_, Type::String) => {
+            return json!({"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}});
+        }
         (_, Type::Array(item)) => return mapping(item, is_compact),
         (_, Type::Map(key, _)) if is_compact && key.kind == Type::String => "object",
         (_, Type::Map(key, value)) => {

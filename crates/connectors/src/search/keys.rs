@@ -13,7 +13,10 @@ const UNSUPPORTED: &[(&str, &[&str])] =
 
 /// Keys without effect, by their reason.
 const IGNORED: [(&str, &str); 4] = [
-    ("linger.ms max.buffered.records flush.timeout.ms flush.synchronously", "the task writes each poll's records at once"),
+    (
+        "linger.ms max.buffered.records flush.timeout.ms flush.synchronously",
+        "the task writes each poll's records at once",
+    ),
     ("max.connection.idle.time.ms max.external.resource.mappings", "it tunes Confluent's implementation"),
     ("elastic.https.ssl.truststore.type elastic.https.ssl.keystore.type", "a store's type is detected"),
     ("type.name", "indices have no types since Elasticsearch 7"),
@@ -38,8 +41,10 @@ pub(super) fn keys() -> Vec<Key> {
         text("elastic.https.ssl.truststore.location", "The trusted certificates. By default the system's are used."),
         secret("elastic.https.ssl.truststore.password", "The password of the trust store."),
         text("elastic.https.ssl.keystore.location", "The client's key and certificate."),
-        secret("elastic.https.ssl.keystore.password", "The key store's password.").alias("elastic.https.ssl.key.password"),
-        text("elastic.https.ssl.endpoint.identification.algorithm", "If empty, any host name is valid.").default("https"),
+        secret("elastic.https.ssl.keystore.password", "The key store's password.")
+            .alias("elastic.https.ssl.key.password"),
+        text("elastic.https.ssl.endpoint.identification.algorithm", "If empty, any host name is valid.")
+            .default("https"),
         text("proxy.host", "An HTTP proxy."),
         number("proxy.port", "8080", 1..=65_535, "The proxy's port."),
         text("proxy.username", "The user at the proxy."),
@@ -58,7 +63,11 @@ pub(super) fn keys() -> Vec<Key> {
         choice("write.method", &["insert", "upsert"], "Whether a record replaces its document or is merged into it."),
         text(VERSION_HEADER, "A header with the document's version. A record without a higher one is skipped."),
         choice(NULLS, &["fail", "ignore", "delete"], "What a tombstone does."),
-        choice("behavior.on.malformed.documents", &["fail", "warn", "ignore"], "Whether a rejected document is an error."),
+        choice(
+            "behavior.on.malformed.documents",
+            &["fail", "warn", "ignore"],
+            "Whether a rejected document is an error.",
+        ),
         flag("drop.invalid.message", "Whether to skip a record that cannot become a document."),
         text("data.stream.type", "The first part of a data stream's name, such as `logs`.").default("NONE"),
         text("data.stream.dataset", "The second part of a data stream's name."),
@@ -93,7 +102,11 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     let rules = [
         (has("connection.username") != has("connection.password"), "connection.password", "set a user and a password"),
         (has_type != has("data.stream.dataset"), "data.stream.dataset", "set it together with `data.stream.type`"),
-        (has(RESOURCES) == (config.text(USAGE) == "DISABLED"), RESOURCES, "set it together with `external.resource.usage`"),
+        (
+            has(RESOURCES) == (config.text(USAGE) == "DISABLED"),
+            RESOURCES,
+            "set it together with `external.resource.usage`",
+        ),
         (has(RESOURCES) && has_type, RESOURCES, "it excludes `data.stream.type`; remove one of them"),
         (config.list(RESOURCES).iter().any(|it| !it.contains(':')), RESOURCES, "write each item as TOPIC:RESOURCE"),
         (is_stream && upserts, "write.method", "a data stream only appends; use `insert`"),

@@ -17,8 +17,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use connect_api::{
-    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkOffsets, SinkRecord,
-    SinkTask, Task, TaskContext, TopicPartition, async_trait,
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkOffsets,
+    SinkRecord, SinkTask, Task, TaskContext, TopicPartition, async_trait,
 };
 use futures_util::future::join_all;
 
@@ -55,8 +55,14 @@ impl Connector for SearchSink {
         let config = &context.connector.config;
         // A configuration that another worker has stored was not validated here.
         keys::check(config).pop().map_or(Ok(()), Err)?;
-        let writer = Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
-        Ok(Task::Sink(Box::new(SearchTask { conflicts: Conflicts::default(), indices: Indices::new(config), encoder: Encoder::new(config), writer })))
+        let writer =
+            Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
+        Ok(Task::Sink(Box::new(SearchTask {
+            conflicts: Conflicts::default(),
+            indices: Indices::new(config),
+            encoder: Encoder::new(config),
+            writer,
+        })))
     }
 }
 

@@ -47,7 +47,8 @@ impl Response {
 
     pub(super) fn describe(&self) -> String {
         let reason = self.body["error"]["reason"].as_str().or(self.body["error"].as_str()).unwrap_or_default();
-        let remedy = if matches!(self.status, 401 | 403) { "; check `connection.username` and its privileges" } else { "" };
+        let remedy =
+            if matches!(self.status, 401 | 403) { "; check `connection.username` and its privileges" } else { "" };
         format!("the server responds with {} {}: {reason:.300}{remedy}", self.status, self.error_type())
     }
 
@@ -90,11 +91,13 @@ impl Server {
             private_key: file("elastic.https.ssl.keystore.location"),
             key_password: config.get("elastic.https.ssl.keystore.password"),
         };
-        let verify = config.get("elastic.https.ssl.endpoint.identification.algorithm").map_or(Verify::Ca, |_| Verify::Full);
+        let verify =
+            config.get("elastic.https.ssl.endpoint.identification.algorithm").map_or(Verify::Ca, |_| Verify::Full);
         let tls = if uses_tls { Some(net::client_config(URL, verify, files, &*context.files).await?) } else { None };
         let timeout = |key| if config.millis(key).is_zero() { MAX_TIMEOUT } else { config.millis(key) };
         let [connect, read] = ["connection.timeout.ms", "read.timeout.ms"].map(timeout);
-        let builder = http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
+        let builder =
+            http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
         let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
         Ok(Server { config: config.clone(), client, timeout: connect + read, urls, next_url: AtomicUsize::new(0) })
     }
@@ -108,7 +111,13 @@ impl Server {
     }
 
     /// Returns the first response that a retry would not change.
-    async fn request(&self, method: Method, path: &[&str], mut body: Vec<u8>, is_unversioned: bool) -> Result<Response> {
+    async fn request(
+        &self,
+        method: Method,
+        path: &[&str],
+        mut body: Vec<u8>,
+        is_unversioned: bool,
+    ) -> Result<Response> {
         let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
         if is_compressed {
             let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

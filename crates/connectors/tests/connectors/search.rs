@@ -16,7 +16,8 @@ use crate::sinks::{plain, record, records, rejected, sink, start, typed};
 async fn task(url: &str, extra: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
     let page = include_str!("../../../../docs/connectors/elasticsearch.md");
     let example: Value = page.split("```").nth(1).unwrap().trim_start_matches("json").parse().unwrap();
-    let mut config = Vec::from_iter(example["config"].as_object().unwrap().iter().map(|(key, it)| (&**key, it.as_str().unwrap())));
+    let mut config =
+        Vec::from_iter(example["config"].as_object().unwrap().iter().map(|(key, it)| (&**key, it.as_str().unwrap())));
     config.extend([("connection.url", url), ("read.timeout.ms", "0"), ("connection.timeout.ms", "0")]);
     config.extend(extra);
     let host = Arc::default();
@@ -62,7 +63,8 @@ async fn index_equals_the_topic(seed: u64) {
     let (random, topic) = (Random::seeded(seed), format!("Copy-{seed}"));
     let url = flaky_proxy(server.clone(), Random::seeded(!seed)).await;
     let method = ["insert", "upsert"][seed as usize % 2];
-    let config = [("write.method", method), ("max.retries", "99"), ("retry.backoff.ms", "0"), ("max.in.flight.requests", "2")];
+    let config =
+        [("write.method", method), ("max.retries", "99"), ("retry.backoff.ms", "0"), ("max.in.flight.requests", "2")];
     // The server forgets the version of a deleted document after this time.
     server.call(Method::PUT, &format!("/copy-{seed}"), json!({"settings": {"gc_deletes": "1h"}})).await;
     let mut expected = BTreeMap::new();
@@ -130,7 +132,8 @@ async fn schema_becomes_the_mapping_and_bad_records_are_reported() {
         {"field":"map","type":"map","keys":{"type":"int32"},"values":{"type":"string"}}]}"#;
     let valid = typed(schema, r#"{"small":null,"price":12.25,"at":1000,"map":[[1,"a\n😀"]]}"#);
     let batch = records("typed", [valid, plain(r#"{"small":300}"#), plain("7"), Data::NULL]);
-    let config = [("key.ignore", "true"), ("connection.compression", "true"), ("behavior.on.malformed.documents", "warn")];
+    let config =
+        [("key.ignore", "true"), ("connection.compression", "true"), ("behavior.on.malformed.documents", "warn")];
     let (host, mut task) = task(&server.url, &config).await;
     task.put(&batch).await.unwrap();
     let expected = json!({"small": null, "price": 12.25, "at": 1000, "map": [{"key": 1, "value": "a\n😀"}]});
@@ -173,7 +176,10 @@ async fn wrong_password_or_an_incomplete_response_fails_the_task() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = listener.local_addr().unwrap().to_string();
     let router = axum::Router::new().fallback(|headers: axum::http::HeaderMap, _: String| async move {
-        (if headers["authorization"] == "Basic dTpw" { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, r#"{"items":[]}"#)
+        (
+            if headers["authorization"] == "Basic dTpw" { StatusCode::OK } else { StatusCode::UNAUTHORIZED },
+            r#"{"items":[]}"#,
+        )
     });
     tokio::spawn(async { axum::serve(listener, router).await });
     for (password, part) in [("wrong", "401"), ("p", "lacks the results")] {

@@ -10,7 +10,8 @@ use crate::survey::Survey;
 use crate::topics::configuration::Entry;
 use crate::topics::{only, reject};
 
-const SCOPES: [(&str, &str); 2] = [("broker", "This broker"), ("cluster", "All brokers without a dynamic value of their own")];
+const SCOPES: [(&str, &str); 2] =
+    [("broker", "This broker"), ("cluster", "All brokers without a dynamic value of their own")];
 
 #[derive(Serialize, Template)]
 #[template(path = "brokers/broker.html")]
@@ -55,7 +56,8 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         form = form.or("value", entry.value.as_deref().unwrap_or_default()).or("scope", scope);
     }
     let (mut listing, only_dynamic) = (Listing::new(context, ""), context.query("dynamic") == "true");
-    listing.link = Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
+    listing.link =
+        Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
     entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
     entries.sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
     let reported = survey.responses().filter(|(broker, _)| *broker == id).flat_map(|(_, it)| &it.status.log_dirs);
@@ -66,7 +68,15 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         total_bytes: it.total_bytes.try_into().ok(),
         usable_bytes: it.usable_bytes.try_into().ok(),
     });
-    Ok(Page { node, directories: directories.collect(), entries: listing.page_of(entries), listing, only_dynamic, edited, form })
+    Ok(Page {
+        node,
+        directories: directories.collect(),
+        entries: listing.page_of(entries),
+        listing,
+        only_dynamic,
+        edited,
+        form,
+    })
 }
 
 pub(super) async fn show(context: Context) -> Outcome {

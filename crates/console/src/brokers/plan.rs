@@ -82,7 +82,8 @@ impl Goal {
 pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
     let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|it| (&it.key, it)).collect();
     let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
-        let selected = moves.iter().filter(|it| partitions.get(&it.key).is_some_and(|partition| condition(it, partition)));
+        let selected =
+            moves.iter().filter(|it| partitions.get(&it.key).is_some_and(|partition| condition(it, partition)));
         selected.map(|it| it.key.clone()).collect()
     };
     let shrinks = |it: &Move| it.to.len() < it.from.len();

@@ -46,7 +46,9 @@ type Planned = (Snapshot, Vec<Move>, Vec<health::finding::Finding>);
 
 async fn make_plan(goal: &Goal, snapshot: Snapshot, form: &mut Form) -> Result<Planned, Error> {
     let (goal, placement) = (goal.clone(), placement(&snapshot, form));
-    let planned = tokio::task::spawn_blocking(move || goal.plan(&snapshot, &placement).map(|(moves, findings)| (snapshot, moves, findings)));
+    let planned = tokio::task::spawn_blocking(move || {
+        goal.plan(&snapshot, &placement).map(|(moves, findings)| (snapshot, moves, findings))
+    });
     planned.await.map_err(|error| Error::unavailable(format!("The planner failed: {error}")))?
 }
 
@@ -117,7 +119,9 @@ impl Page {
             let previews = context.shared::<Previews>();
             let mut previews = previews.0.lock();
             let (user, run) = (context.user().map(str::to_owned), context.shared::<Runs>().active());
-            if let Some(oldest) = (0..previews.len()).filter(|index| previews[*index].user == user).nth(MAX_PREVIEWS_PER_USER - 1) {
+            if let Some(oldest) =
+                (0..previews.len()).filter(|index| previews[*index].user == user).nth(MAX_PREVIEWS_PER_USER - 1)
+            {
                 previews.remove(oldest);
             }
             previews.push_front(Preview { id: page.plan.clone(), user, goal, moves, run });
@@ -156,16 +160,25 @@ pub(super) async fn show(context: Context) -> Outcome {
 pub(super) async fn start(context: Context) -> Outcome {
     check_permission(&context).await?;
     let (mut form, runs) = (context.form(), context.shared::<Runs>());
-    let (goal, rate) = (Goal::read(&form)?, form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20));
+    let (goal, rate) =
+        (Goal::read(&form)?, form.number::<std::num::NonZeroU32>("throttle").map(|it| u64::from(it.get()) << 20));
     let active = runs.active();
-    let previewed = context.shared::<Previews>().0.lock().iter().find(|it| it.id == form.get("plan") && it.goal == goal && (active.is_none() || it.run == active)).cloned();
+    let previewed = context
+        .shared::<Previews>()
+        .0
+        .lock()
+        .iter()
+        .find(|it| it.id == form.get("plan") && it.goal == goal && (active.is_none() || it.run == active))
+        .cloned();
     if previewed.is_none() {
         form.fail(OUTDATED);
     }
     if let Some(topic) = goal.topic() {
         form.confirm(topic);
     }
-    let Some(Preview { mut moves, .. }) = previewed.filter(|_| form.is_valid()) else { return preview(&context, goal, form).await };
+    let Some(Preview { mut moves, .. }) = previewed.filter(|_| form.is_valid()) else {
+        return preview(&context, goal, form).await;
+    };
     if goal == Goal::Cancel {
         runs.interrupt().await;
     }
@@ -175,9 +188,13 @@ pub(super) async fn start(context: Context) -> Outcome {
     let shown = targets(&[], &moves);
     match goal {
         // A run of this node starts new moves all the time, and the preview has said that it stops.
-        Goal::Cancel if active.is_none() && !current.iter().all(|it| shown.contains_key(&it.key)) => form.fail(OUTDATED),
+        Goal::Cancel if active.is_none() && !current.iter().all(|it| shown.contains_key(&it.key)) => {
+            form.fail(OUTDATED)
+        }
         Goal::Cancel => moves = current,
-        _ => findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict())),
+        _ => {
+            findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict()))
+        }
     }
     if let Some(it) = findings.iter().find(|it| it.severity == health::finding::Severity::Error) {
         form.fail(format!("Nothing was changed, because {}: {}.", it.problem, it.remedy.replace('`', "")));

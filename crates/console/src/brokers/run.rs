@@ -73,7 +73,14 @@ impl Runs {
         let running = self.running.clone().try_lock_owned().map_err(busy)?;
         let (runs, client, stop) = (self.clone(), context.client_config(), context.stopped());
         let (title, user) = (job.goal.title(), context.user().map(str::to_owned));
-        *self.status.lock() = Status { id: runtime::random_bytes(), title, user, state: "running", stop: stop.clone(), ..Status::default() };
+        *self.status.lock() = Status {
+            id: runtime::random_bytes(),
+            title,
+            user,
+            state: "running",
+            stop: stop.clone(),
+            ..Status::default()
+        };
         let work = async move || {
             let result = match Admin::new(AdminConfig::new(client)) {
                 Ok(admin) => stop.run_until_cancelled(job.execute(&admin, &runs)).await,
@@ -84,7 +91,8 @@ impl Runs {
                 None => "interrupted",
                 Some(Ok(())) => "done",
                 Some(Err(run::Error { subject, error })) => {
-                    status.problem = Some(capitalized(&format!("{}: {error}", subject.as_deref().unwrap_or("the run failed"))));
+                    status.problem =
+                        Some(capitalized(&format!("{}: {error}", subject.as_deref().unwrap_or("the run failed"))));
                     "failed"
                 }
             };
@@ -112,7 +120,11 @@ impl Job {
         let now = Snapshot::read_layout(admin, None, STYLE).await?;
         match &now.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key))[..] {
             [] => Ok(()),
-            added => Err(AdminError::Invalid(format!("broker {id} has received replicas since the preview: {}", some_of(added))).into()),
+            added => Err(AdminError::Invalid(format!(
+                "broker {id} has received replicas since the preview: {}",
+                some_of(added)
+            ))
+            .into()),
         }
     }
 }

@@ -103,7 +103,9 @@ impl Connector {
     /// A running connector has the state of its tasks.
     fn label(&self) -> String {
         match self.tasks_in(FAILED) {
-            _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => self.instance.label(),
+            _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => {
+                self.instance.label()
+            }
             failed if failed == self.tasks.len() => "failed".to_owned(),
             _ => "degraded".to_owned(),
         }
@@ -139,7 +141,8 @@ pub(crate) async fn list(context: Context) -> Outcome {
     let (topic, clusters) = (crate::topics::scope(&context).await?, context.connect_clusters());
     let mut listing = Listing::new(&context, "name");
     let Some(worker) = context.connect()? else {
-        return context.page("Connect", &List { topic, clusters, is_configured: false, connectors: Vec::new(), listing });
+        return context
+            .page("Connect", &List { topic, clusters, is_configured: false, connectors: Vec::new(), listing });
     };
     let all = worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None).await?;
     let connector =

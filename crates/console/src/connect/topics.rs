@@ -46,6 +46,8 @@ pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topi
 
 fn names_topic(config: &Value, topic: &str) -> bool {
     let mut listed = TOPIC_KEYS.iter().filter_map(|key| config[key].as_str()).flat_map(|list| list.split(','));
-    let compile = |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(MAX_PATTERN_BYTES).build().ok();
-    listed.any(|name| name.trim() == topic) || config["topics.regex"].as_str().and_then(compile).is_some_and(|it| it.is_match(topic))
+    let compile =
+        |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(MAX_PATTERN_BYTES).build().ok();
+    listed.any(|name| name.trim() == topic)
+        || config["topics.regex"].as_str().and_then(compile).is_some_and(|it| it.is_match(topic))
 }

@@ -5,8 +5,26 @@ use super::{Form, Outcome};
 
 /// The fields that name what is changed. Other fields can hold passwords or the content of records.
 const LOGGED_FIELDS: [&str; 20] = [
-    "name", "topic", "partitions", "principal", "permission", "resource", "user", "client-id", "goal", "broker", "factor",
-    "level", "version", "scope", "resource_type", "pattern", "operation", "host", "ip", "to",
+    "name",
+    "topic",
+    "partitions",
+    "principal",
+    "permission",
+    "resource",
+    "user",
+    "client-id",
+    "goal",
+    "broker",
+    "factor",
+    "level",
+    "version",
+    "scope",
+    "resource_type",
+    "pattern",
+    "operation",
+    "host",
+    "ip",
+    "to",
 ];
 const MAX_CHECK_BOXES: usize = 32;
 const MAX_VALUE_BYTES: usize = 256;
@@ -23,9 +41,15 @@ impl<'a> Entry<'a> {
     pub(super) fn new(visit: &'a Visit, user: &str, form: &Form) -> Entry<'a> {
         let names = LOGGED_FIELDS.into_iter().chain(visit.link.path().ends_with("/config").then_some("key"));
         // Check boxes, such as the operations of an ACL.
-        let checked = form.fields().filter(|(name, value)| *value == "true" && name.len() < MAX_VALUE_BYTES && !["key", "value", "password", "repeat"].contains(name));
-        let fields = names.map(|name| (name, form.get(name))).filter(|(_, value)| !value.is_empty()).chain(checked.take(MAX_CHECK_BOXES));
-        let fields = fields.map(|(name, value)| format!("{name}={}", &value[..value.floor_char_boundary(MAX_VALUE_BYTES)]));
+        let checked = form.fields().filter(|(name, value)| {
+            *value == "true" && name.len() < MAX_VALUE_BYTES && !["key", "value", "password", "repeat"].contains(name)
+        });
+        let fields = names
+            .map(|name| (name, form.get(name)))
+            .filter(|(_, value)| !value.is_empty())
+            .chain(checked.take(MAX_CHECK_BOXES));
+        let fields =
+            fields.map(|(name, value)| format!("{name}={}", &value[..value.floor_char_boundary(MAX_VALUE_BYTES)]));
         Entry { visit, user: user.to_owned(), fields: fields.collect(), result: "interrupted".to_owned() }
     }
 

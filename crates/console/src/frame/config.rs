@@ -112,14 +112,22 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         oidc: oidc::Settings::read(keys)?,
     };
     if config.oidc.is_some() && !matches!(&config.login, Login::Sasl(all) if all.contains(&Mechanism::OAuthBearer)) {
-        return Err(ConfigError("`oidc.issuer.url` needs a broker listener with the SASL mechanism OAUTHBEARER".into()));
+        return Err(ConfigError(
+            "`oidc.issuer.url` needs a broker listener with the SASL mechanism OAUTHBEARER".into(),
+        ));
     }
     Ok((config, keys.keys().filter_map(|key| warning(key)).collect()))
 }
 
 fn warning(key: &str) -> Option<String> {
     let is_named = ["connect.", "cluster."].iter().any(|prefix| name_in(key, prefix).is_some());
-    if is_named || key.starts_with("masking.") || oidc::is_key(key) || KEYS.contains(&key) || key.starts_with("ssl.") || key.starts_with("listeners.https.") {
+    if is_named
+        || key.starts_with("masking.")
+        || oidc::is_key(key)
+        || KEYS.contains(&key)
+        || key.starts_with("ssl.")
+        || key.starts_with("listeners.https.")
+    {
         None
     } else if key.starts_with("sasl.") {
         Some(format!("`{key}` has no effect: the console connects with the credentials of its users"))

@@ -96,7 +96,10 @@ impl Context {
     pub(crate) fn connect_clusters(&self) -> Vec<(String, String, bool)> {
         let config = self.config();
         let default = config.connect_url.iter().map(|_| ("Default".to_owned(), config.prefix.clone()));
-        let named = config.connect_clusters.iter().map(|(name, _)| (name.clone(), format!("{}{CONNECT_SCOPE}{name}", config.prefix)));
+        let named = config
+            .connect_clusters
+            .iter()
+            .map(|(name, _)| (name.clone(), format!("{}{CONNECT_SCOPE}{name}", config.prefix)));
         let all = default.chain(named).filter(|_| !config.connect_clusters.is_empty());
         all.map(|(name, root)| (name, format!("{root}/connect"), root == self.visit.root)).collect()
     }

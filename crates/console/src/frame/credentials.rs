@@ -43,7 +43,9 @@ pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, E
     let mut failure = None;
     for node in admin.nodes().await? {
         match crate::topics::only(admin.describe_activity(&[node.id], &request).await) {
-            Ok(ref response) if let Some(name) = activity_tags::text(&response.unknown_tags, PRINCIPAL) => return Ok(Some(name.to_owned())),
+            Ok(ref response) if let Some(name) = activity_tags::text(&response.unknown_tags, PRINCIPAL) => {
+                return Ok(Some(name.to_owned()));
+            }
             Err(error) if error.code() != Some(types::ErrorCode::UnsupportedVersion) => failure = Some(error),
             _ => {}
         }

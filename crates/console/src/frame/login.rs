@@ -148,7 +148,13 @@ fn with_password(client: &ClientConfig, mechanisms: &[Mechanism], name: &str, pa
         client.sasl_mechanism = mechanism.name().to_owned();
         (client.sasl_username, client.sasl_password) = (Some(name.to_owned()), Some(password.into()));
         let credentials = Credentials::Basic { user: name.to_owned(), password: password.to_owned() };
-        User { name: name.to_owned(), principal: Some(format!("User:{name}")), client, credentials, lifetime: MAX_LIFETIME }
+        User {
+            name: name.to_owned(),
+            principal: Some(format!("User:{name}")),
+            client,
+            credentials,
+            lifetime: MAX_LIFETIME,
+        }
     };
     mechanisms.iter().filter(|it| **it != Mechanism::OAuthBearer).map(candidate).collect()
 }

@@ -37,7 +37,10 @@ impl Visit {
     pub(super) fn new(shared: Arc<Shared>, section: &'static str, parts: &Parts) -> Visit {
         let path = parts.uri.path();
         let config = &shared.config;
-        let mut scopes = config.connect_clusters.iter().map(|(name, url)| (format!("{}{CONNECT_SCOPE}{name}", config.prefix), Some(url.clone())));
+        let mut scopes = config
+            .connect_clusters
+            .iter()
+            .map(|(name, url)| (format!("{}{CONNECT_SCOPE}{name}", config.prefix), Some(url.clone())));
         let scope = scopes.find(|(root, _)| path.strip_prefix(root.as_str()).is_some_and(|rest| rest.starts_with('/')));
         let (root, connect_url) = scope.unwrap_or_else(|| (config.prefix.clone(), config.connect_url.clone()));
         let path = path.strip_prefix(&root).unwrap_or(path).trim_start_matches('/');
@@ -79,7 +82,9 @@ impl Visit {
     /// Sets a cookie until the browser closes. An empty value removes it.
     pub(super) fn set_cookie(&self, response: &mut Response, name: &str, value: &str) {
         // Behind a proxy that ends TLS, only the browser's `Origin` shows that the page uses HTTPS.
-        let is_secure = self.shared.is_https || self.header("origin").starts_with("https:") || self.shared.config.oidc.as_ref().is_some_and(|it| it.is_https());
+        let is_secure = self.shared.is_https
+            || self.header("origin").starts_with("https:")
+            || self.shared.config.oidc.as_ref().is_some_and(|it| it.is_https());
         let cookie = format!(
             "{}={value}; Path={}/; HttpOnly; SameSite={}{}{}",
             self.cookie_name(name),

@@ -81,7 +81,12 @@ impl Route {
         path: &'static str,
         run: fn(Context) -> F,
     ) -> Route {
-        Route { kind: RouteKind::Get, path, max_upload_bytes: None, handler: Arc::new(move |context| Box::pin(run(context))) }
+        Route {
+            kind: RouteKind::Get,
+            path,
+            max_upload_bytes: None,
+            handler: Arc::new(move |context| Box::pin(run(context))),
+        }
     }
 
     pub(crate) fn check<F: Future<Output = Outcome> + Send + 'static>(
@@ -123,7 +128,8 @@ pub(crate) fn build(shared: &Arc<Shared>) -> Router {
         move |request: Request| serve(shared.clone(), section, target.clone(), request)
     };
     let asset = async |Path((version, file)): Path<(String, String)>| assets::serve(&version, &file);
-    let mut router = Router::new().route(&format!("{prefix}{}", oidc::CALLBACK), get(handler("", Target::SignOnCallback)));
+    let mut router =
+        Router::new().route(&format!("{prefix}{}", oidc::CALLBACK), get(handler("", Target::SignOnCallback)));
     if !prefix.is_empty() {
         router = router.route("/", get(handler("", Target::Root))).route(prefix, get(handler("", Target::Root)));
     }

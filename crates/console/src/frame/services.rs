@@ -97,6 +97,8 @@ impl Connect {
 
 fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
     let mut urls = config.connect_url.iter().chain(config.connect_clusters.iter().map(|(_, url)| url));
-    let tls = urls.any(|url| url.starts_with("https:")).then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
+    let tls = urls
+        .any(|url| url.starts_with("https:"))
+        .then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
     http_client::Builder::new(tls.transpose().map_err(|error| error.0)?).build().map_err(|error| error.to_string())
 }

@@ -29,7 +29,9 @@ impl Page {
 
     fn topics(&self) -> Vec<(String, String)> {
         let topics = self.committed.chunk_by(|a, b| a.topic == b.topic);
-        topics.map(|it| (it[0].topic.to_string(), format!("{} ({})", it[0].topic, fmt::plural(it.len(), "offset")))).collect()
+        topics
+            .map(|it| (it[0].topic.to_string(), format!("{} ({})", it[0].topic, fmt::plural(it.len(), "offset"))))
+            .collect()
     }
 
     fn title(&self) -> String {

@@ -91,7 +91,8 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     }
     for (partition, position) in groups.iter_mut().flatten() {
         let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
-        let empty: i64 = search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
+        let empty: i64 =
+            search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
         match search.end - committed - empty {
             ..=0 => (position.lag, position.lag_ms) = (Some(0), Some(0)),
             // The lag of a share group already lacks the offsets that it has finished.

@@ -60,8 +60,12 @@ async fn paged_by_brokers(
         request.unknown_tags.push(GROUPS_OF_TOPIC, topic.to_owned().into());
     }
     let responses = admin.describe_activity(&brokers, &request).await;
-    let is_unfiltered = responses.values().flatten().any(|it| activity_tags::text(&it.unknown_tags, GROUPS_OF_TOPIC).is_none());
-    if (is_unfiltered && !topic.is_empty()) || responses.values().any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
+    let is_unfiltered =
+        responses.values().flatten().any(|it| activity_tags::text(&it.unknown_tags, GROUPS_OF_TOPIC).is_none());
+    if (is_unfiltered && !topic.is_empty())
+        || responses
+            .values()
+            .any(|it| it.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)))
     {
         return Ok(None);
     }
@@ -105,7 +109,9 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
     if !topic.is_empty() {
         let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
         let offsets = context.admin().list_offsets_of_groups(&ids).await;
-        groups.retain(|group| matches!(offsets.get(&group.id), Some(Ok(it)) if it.keys().any(|key| *key.topic == *topic)));
+        groups.retain(
+            |group| matches!(offsets.get(&group.id), Some(Ok(it)) if it.keys().any(|key| *key.topic == *topic)),
+        );
     }
     Ok(Found { total: groups.len(), groups })
 }

@@ -82,7 +82,9 @@ impl<'a> Printer<'a> {
             0xc2 => self.put("false"),
             0xc3 => self.put("true"),
             0xc4..=0xc6 => self.take(number).and_then(|bytes| self.bytes(bytes)),
-            0xc7..=0xc9 | 0xd4..=0xd8 => self.take(number + 1).and_then(|it| self.extension(it[0].cast_signed(), &it[1..])),
+            0xc7..=0xc9 | 0xd4..=0xd8 => {
+                self.take(number + 1).and_then(|it| self.extension(it[0].cast_signed(), &it[1..]))
+            }
             0xca => self.float(f32::from_bits(number as u32)),
             0xcb => self.float(f64::from_bits(number)),
             0xcc..=0xcf => self.put(&number.to_string()),
@@ -97,7 +99,8 @@ impl<'a> Printer<'a> {
             (-1, 12) => Some((signed(&data[4..]), unsigned(&data[..4]))),
             _ => None,
         };
-        if let Some(time) = time.and_then(|(seconds, nanos)| jiff::Timestamp::new(seconds, nanos.try_into().ok()?).ok()) {
+        if let Some(time) = time.and_then(|(seconds, nanos)| jiff::Timestamp::new(seconds, nanos.try_into().ok()?).ok())
+        {
             return self.put(&format!("\"{time}\""));
         }
         self.put(&format!("{{\"extension\":{kind},\"value\":"))?;
@@ -144,7 +147,8 @@ impl<'a> Printer<'a> {
         let mut bytes = self.take(length.unwrap_or(0))?.to_vec();
         while length.is_none() && !self.take_break() {
             let first = self.take(1)?[0];
-            let length = self.argument(first)?.filter(|_| first >> 5 == major).ok_or("a string has an invalid chunk")?;
+            let length =
+                self.argument(first)?.filter(|_| first >> 5 == major).ok_or("a string has an invalid chunk")?;
             bytes.extend(self.take(length)?);
         }
         Ok(bytes)
@@ -225,7 +229,10 @@ mod tests {
             });
             let printed: Vec<_> = printed.collect();
             assert!(printed.len() <= 1, "a prefix of a value is no value: {syntax:?} {bytes:x?}");
-            assert!(printed.iter().all(|it| serde_json::from_slice::<serde_json::Value>(it).is_ok()), "{syntax:?} {bytes:x?}");
+            assert!(
+                printed.iter().all(|it| serde_json::from_slice::<serde_json::Value>(it).is_ok()),
+                "{syntax:?} {bytes:x?}"
+            );
             accepted += printed.len();
         }
         assert!(accepted > 3000);

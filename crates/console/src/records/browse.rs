@@ -60,7 +60,16 @@ pub(super) async fn show(context: Context) -> Outcome {
         form.reject("partition", error);
     }
     let (title, waiting) = (format!("Records of {topic}"), context.link().with("wait", true));
-    let mut page = Browse { topic, form, results: None, search: None, tail: None, waiting, decoders: query.view.options(&context), query: query.clone() };
+    let mut page = Browse {
+        topic,
+        form,
+        results: None,
+        search: None,
+        tail: None,
+        waiting,
+        decoders: query.view.options(&context),
+        query: query.clone(),
+    };
     if !page.form.is_valid() {
         return context.rejected(&title, &page);
     }

@@ -97,7 +97,9 @@ impl Decoding {
             let header = header.and_then(|header| header.value.as_deref());
             part.json.clear();
             part.outcome = match &self.choices[index] {
-                Choice::Automatic if seems_framed(bytes, header) => Some(self.schemas.decode(bytes, header, &mut part.json).await),
+                Choice::Automatic if seems_framed(bytes, header) => {
+                    Some(self.schemas.decode(bytes, header, &mut part.json).await)
+                }
                 Choice::Automatic | Choice::Plain => None,
                 _ if bytes.len() > MAX_PAYLOAD_BYTES => Some(Err(Undecoded::TooLarge)),
                 choice => choice.decode(bytes, &mut part.json).map(|result| result.map_err(Undecoded::Mismatch)),
@@ -108,12 +110,7 @@ impl Decoding {
 }
 
 impl Schemas {
-    async fn decode(
-        &mut self,
-        bytes: &[u8],
-        header: Option<&[u8]>,
-        json: &mut Vec<u8>,
-    ) -> Result<Origin, Undecoded> {
+    async fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>, json: &mut Vec<u8>) -> Result<Origin, Undecoded> {
         let (decoder, runtime) = self.decoder.as_ref().ok_or(Undecoded::NoRegistry)?;
         if bytes.len() > MAX_PAYLOAD_BYTES {
             return Err(Undecoded::TooLarge);

@@ -22,7 +22,9 @@ pub(super) async fn show(context: Context) -> Outcome {
     let (_, record) = record::read_unmasked(&context).await?;
     if reader::size(&record) > MAX_RECORD_BYTES {
         let limit = fmt::bytes(MAX_RECORD_BYTES);
-        return Err(Error::invalid(format!("The form takes records of up to {limit}. Use \"Send again\", or vltava produce.")));
+        return Err(Error::invalid(format!(
+            "The form takes records of up to {limit}. Use \"Send again\", or vltava produce."
+        )));
     }
     let mut form = with_headers(&record)?
         .or("partition", record.partition.partition)
@@ -32,7 +34,9 @@ pub(super) async fn show(context: Context) -> Outcome {
         let Some(bytes) = bytes else { continue };
         let (encoding, text) = match (with_schema(&context, bytes, part, &mut form).await, editable(bytes)) {
             (Some(json), _) => ("schema", json),
-            (_, Some(text)) if text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok() => ("json", text.to_owned()),
+            (_, Some(text)) if text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+                ("json", text.to_owned())
+            }
             (_, Some(text)) => ("text", text.to_owned()),
             _ => ("base64", STANDARD.encode(bytes)),
         };
@@ -71,12 +75,17 @@ fn with_headers(record: &ConsumerRecord) -> Result<Form, Error> {
             true => percent_encode(bytes, ESCAPED).to_string(),
             false => editable(bytes).unwrap_or_default().to_owned(),
         };
-        let lines = record.headers.iter().map(|it| Vec::from_iter([&it.key].into_iter().chain(&it.value).map(|it| text(it))).join("="));
+        let lines = record
+            .headers
+            .iter()
+            .map(|it| Vec::from_iter([&it.key].into_iter().chain(&it.value).map(|it| text(it))).join("="));
         let lines = Vec::from_iter(lines).join("\n");
         let parsed = parse_headers(&lines, is_escaped).ok()?;
         let original = record.headers.iter().map(|it| (&it.key[..], it.value.as_deref()));
         let is_same = original.eq(parsed.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())));
         is_same.then(|| Form::default().or("headers", lines).or("escaped", is_escaped))
     });
-    form.ok_or_else(|| Error::invalid("The name of a header is empty or not UTF-8, so the form cannot hold this record."))
+    form.ok_or_else(|| {
+        Error::invalid("The name of a header is empty or not UTF-8, so the form cannot hold this record.")
+    })
 }

@@ -59,9 +59,14 @@ fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> Strin
             Some(Err(error)) => {
                 format!(r#","{name}":{},"{name}_error":{}"#, json_bytes(raw.as_deref()), json!(error.to_string()))
             }
-            Some(Ok(Origin::Text(decoder))) => format!(r#","{name}":{},"{name}_decoder":"{decoder}""#, json_bytes(part.or(None))),
+            Some(Ok(Origin::Text(decoder))) => {
+                format!(r#","{name}":{},"{name}_decoder":"{decoder}""#, json_bytes(part.or(None)))
+            }
             Some(Ok(Origin::Json(decoder))) => {
-                format!(r#","{name}":{},"{name}_decoder":"{decoder}""#, String::from_utf8_lossy(part.or(None).unwrap_or_default()))
+                format!(
+                    r#","{name}":{},"{name}_decoder":"{decoder}""#,
+                    String::from_utf8_lossy(part.or(None).unwrap_or_default())
+                )
             }
             Some(Ok(Origin::Registry(id, _))) => {
                 let id = match id {

@@ -51,7 +51,13 @@ impl MaskingRules {
         for key in keys.keys().filter_map(|key| key.strip_prefix("masking.")) {
             let known = key.split_once('.').filter(|(_, setting)| SETTINGS.contains(setting));
             let expected = SETTINGS.join(", ");
-            names.insert(known.ok_or_else(|| ConfigError(format!("`masking.{key}` is unknown: after the rule's name, use one of {expected}")))?.0);
+            names.insert(
+                known
+                    .ok_or_else(|| {
+                        ConfigError(format!("`masking.{key}` is unknown: after the rule's name, use one of {expected}"))
+                    })?
+                    .0,
+            );
         }
         names.into_iter().map(|name| Rule::read(keys, name)).collect::<Result<_, _>>().map(MaskingRules)
     }
@@ -59,7 +65,8 @@ impl MaskingRules {
     /// Every rule applies to an unknown principal.
     pub(super) fn mask(&self, topic: &str, principal: Option<&str>) -> Option<Mask> {
         let applies = |rule: &&Rule| {
-            let is_chosen = |name| (rule.principals.is_empty() || matches(&rule.principals, name)) && !matches(&rule.exempt, name);
+            let is_chosen =
+                |name| (rule.principals.is_empty() || matches(&rule.principals, name)) && !matches(&rule.exempt, name);
             matches(&rule.topics, topic) && principal.is_none_or(is_chosen)
         };
         self.0.iter().filter(applies).map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
@@ -77,14 +84,18 @@ impl Rule {
             let items = list(keys, &key);
             match items.iter().find(|item| !is_valid(item)) {
                 Some(item) => Err(invalid(&key, item, expected)),
-                None if items.is_empty() && !setting.ends_with("principals") => Err(ConfigError(format!("`{key}` is required"))),
+                None if items.is_empty() && !setting.ends_with("principals") => {
+                    Err(ConfigError(format!("`{key}` is required")))
+                }
                 None => Ok(items.into_iter().map(str::to_owned).collect::<Vec<_>>()),
             }
         };
         let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
-        let mut is_topic = |item: &str| item != ".*" && stem(item).chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        let mut is_topic =
+            |item: &str| item != ".*" && stem(item).chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         let mut is_principal = |item: &str| item.rfind("User:") == Some(0) && !stem(item).contains(['*', ';']);
-        let (mut mask, principals) = (Mask::default(), "principals such as User:alice or User:support-*, separated by commas");
+        let (mut mask, principals) =
+            (Mask::default(), "principals such as User:alice or User:support-*, separated by commas");
         items("fields", "key, value, a path such as value.card.number, or header.NAME", &mut |field| mask.add(field))?;
         Ok(Rule {
             topics: items("topics", "a topic's name, or a prefix followed by *", &mut is_topic)?,
@@ -110,11 +121,18 @@ impl Mask {
         let field = field.replace("[*]", "");
         let steps: Vec<&str> = field.split('.').collect();
         match steps[..] {
-            _ if field.split_whitespace().skip(1).any(|it| matches!(it.split('.').next(), Some("key" | "value" | "header"))) => return false,
+            _ if field
+                .split_whitespace()
+                .skip(1)
+                .any(|it| matches!(it.split('.').next(), Some("key" | "value" | "header"))) =>
+            {
+                return false;
+            }
             _ if steps.iter().any(|step| step.is_empty() || step.contains(['[', '*', ';', '"', '\''])) => return false,
             ["header", _, ..] => self.headers.push(steps[1..].join(".")),
             [part @ ("key" | "value"), ..] => {
-                self.paths[usize::from(part == "value")].push(steps[1..].iter().map(|it| normalized(it).collect()).collect());
+                self.paths[usize::from(part == "value")]
+                    .push(steps[1..].iter().map(|it| normalized(it).collect()).collect());
             }
             _ => return false,
         }
@@ -195,7 +213,9 @@ impl Search<'_> {
             b'"' => {
                 let text = self.scanner.string().ok()?;
                 let has_fields = text.trim_start().starts_with(['{', '[', '"']) && text.contains('{');
-                is_opaque || has_fields && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
+                is_opaque
+                    || has_fields
+                        && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
             }
             _ => self.scanner.skip().map(|_| false).ok()?,
         };
@@ -238,15 +258,28 @@ mod tests {
 
     fn rules(further: (&str, &str)) -> Result<MaskingRules, ConfigError> {
         let keys = [("topics", "pay*"), ("fields", "value.card.pin_code"), further];
-        MaskingRules::read(&keys.into_iter().map(|(key, value)| (format!("masking.a.{key}"), value.to_owned())).collect())
+        MaskingRules::read(
+            &keys.into_iter().map(|(key, value)| (format!("masking.a.{key}"), value.to_owned())).collect(),
+        )
     }
 
     #[test]
     fn rules_select_topics_and_principals_and_mistakes_are_errors() {
         let chosen = rules(("principals", "User:a*")).unwrap();
-        let cases = [("payments", Some("User:al")), ("payments", Some("User:bo")), ("payments", None), ("orders", None)];
+        let cases =
+            [("payments", Some("User:al")), ("payments", Some("User:bo")), ("payments", None), ("orders", None)];
         assert_eq!(cases.map(|(topic, principal)| chosen.mask(topic, principal).is_some()), [true, false, true, false]);
-        for wrong in [("field", "value"), ("fields", "card"), ("fields", "value.a[0]"), ("topics", ""), ("topics", ".*"), ("principals", "al"), ("principals", "User:a User:b"), ("fields", "value.a value.b"), ("fields", "value.\"a\"")] {
+        for wrong in [
+            ("field", "value"),
+            ("fields", "card"),
+            ("fields", "value.a[0]"),
+            ("topics", ""),
+            ("topics", ".*"),
+            ("principals", "al"),
+            ("principals", "User:a User:b"),
+            ("fields", "value.a value.b"),
+            ("fields", "value.\"a\""),
+        ] {
             assert!(rules(wrong).is_err(), "{wrong:?}");
         }
     }
@@ -254,7 +287,8 @@ mod tests {
     #[test]
     fn no_generated_wrapping_or_truncation_reveals_a_field() {
         let [_, paths] = rules(("principals", "")).unwrap().mask("pay", None).unwrap().paths;
-        for json in [r#"{"card":["4711"]}"#, r#"{"card":{"bytes":"4711"}}"#, r#"{"a":{"type_url":"t","value":"4711"}}"#] {
+        for json in [r#"{"card":["4711"]}"#, r#"{"card":{"bytes":"4711"}}"#, r#"{"a":{"type_url":"t","value":"4711"}}"#]
+        {
             assert_eq!(mask_json(json.as_bytes(), &paths).unwrap(), json.replace("4711", MASK));
         }
         let random = runtime::Random::seeded(8);

@@ -98,7 +98,11 @@ async fn process(context: Context, sends: bool) -> Outcome {
     let partition = form.number("partition");
     source::check_partition(partition, partition_count).unwrap_or_else(|error| form.reject("partition", error));
     let mut warnings = String::new();
-    let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") { None } else { encode(&context, &mut form, "key", &mut warnings).await? };
+    let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") {
+        None
+    } else {
+        encode(&context, &mut form, "key", &mut warnings).await?
+    };
     let value = if !form.is_checked("tombstone") {
         encode(&context, &mut form, "value", &mut warnings).await?
     } else {
@@ -175,14 +179,20 @@ type Header = (String, Option<Vec<u8>>);
 /// With `is_escaped`, names and values are percent-encoded, and a name alone has a null value.
 pub(super) fn parse_headers(lines: &str, is_escaped: bool) -> Result<Vec<Header>, String> {
     let header = |line: &str| {
-        let (name, value) = line.split_once('=').map_or((line.trim(), None), |(name, value)| (name.trim(), Some(value)));
+        let (name, value) =
+            line.split_once('=').map_or((line.trim(), None), |(name, value)| (name.trim(), Some(value)));
         match is_escaped {
-            true => Some((percent_decode_str(name).decode_utf8().ok()?.into_owned(), value.map(|it| percent_decode_str(it).collect()))),
+            true => Some((
+                percent_decode_str(name).decode_utf8().ok()?.into_owned(),
+                value.map(|it| percent_decode_str(it).collect()),
+            )),
             false => value.filter(|_| !name.is_empty()).map(|value| (name.to_owned(), Some(value.as_bytes().to_vec()))),
         }
     };
     let lines = lines.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    lines.map(|(index, line)| header(line).ok_or_else(|| format!("Line {} must have the form name=value.", index + 1))).collect()
+    lines
+        .map(|(index, line)| header(line).ok_or_else(|| format!("Line {} must have the form name=value.", index + 1)))
+        .collect()
 }
 
 /// Sends a record unless the form has errors, and returns the redirect to its page. A failure becomes an error of the

@@ -140,7 +140,9 @@ pub(super) async fn upload(context: Context) -> Outcome {
         uploads.add(files, Some(message.as_str()).filter(|name| !name.is_empty()))
     });
     match added.await.unwrap_or_else(|error| Err(error.to_string())) {
-        Ok(decoder) => context.redirect(page.list.with(DECODER_FIELDS[usize::from(page.form.get("part") != "key")], decoder), ""),
+        Ok(decoder) => {
+            context.redirect(page.list.with(DECODER_FIELDS[usize::from(page.form.get("part") != "key")], decoder), "")
+        }
         Err(error) => {
             page.form.fail(error);
             context.rejected(TITLE, &page)

@@ -14,8 +14,22 @@ use super::view::View;
 use crate::frame::{Context, Error, Form, Link};
 
 /// The parameters that a link to another page or to an export keeps.
-const FIELDS: [&str; 14] =
-    ["key", "value", "header", "filter", "partition", "offset", "since", "until", "order", "committed", "key_as", "value_as", "columns", "expand"];
+const FIELDS: [&str; 14] = [
+    "key",
+    "value",
+    "header",
+    "filter",
+    "partition",
+    "offset",
+    "since",
+    "until",
+    "order",
+    "committed",
+    "key_as",
+    "value_as",
+    "columns",
+    "expand",
+];
 
 #[derive(Clone)]
 pub(super) struct Query {
@@ -59,7 +73,9 @@ impl Query {
                 true => IsolationLevel::ReadCommitted,
                 false => IsolationLevel::ReadUncommitted,
             },
-            link: FIELDS.iter().fold(Link::to(super::path(context.name("topic"))), |link, field| link.with(field, form.raw(field))),
+            link: FIELDS
+                .iter()
+                .fold(Link::to(super::path(context.name("topic"))), |link, field| link.with(field, form.raw(field))),
         }
     }
 

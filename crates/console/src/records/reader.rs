@@ -91,7 +91,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(admin: Admin, topic: Arc<str>, isolation: IsolationLevel, masker: RecordMasker, mask: Option<(Mask, Decoding)>) -> Reader {
+    pub(super) fn new(
+        admin: Admin,
+        topic: Arc<str>,
+        isolation: IsolationLevel,
+        masker: RecordMasker,
+        mask: Option<(Mask, Decoding)>,
+    ) -> Reader {
         Reader {
             admin,
             topic,

@@ -246,7 +246,12 @@ impl Scan {
             match event {
                 Event::Record(record) => {
                     let mark = transactions.mark(&self.source, &record).await;
-                    let row = Row::new(&record, mark, self.matcher.decoding.decode(&record, [true; 2]).await, &self.source.view);
+                    let row = Row::new(
+                        &record,
+                        mark,
+                        self.matcher.decoding.decode(&record, [true; 2]).await,
+                        &self.source.view,
+                    );
                     self.rows.insert((record.partition.partition, record.offset), row);
                 }
                 Event::Failed(partition, error) => _ = self.failures.0.insert(partition, error),

@@ -128,7 +128,10 @@ pub(super) async fn spawn<T: Send + 'static>(
 }
 
 /// Runs work on a thread with the lowest CPU priority.
-pub(crate) fn start_thread(name: &'static str, work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> std::io::Result<()> {
+pub(crate) fn start_thread(
+    name: &'static str,
+    work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>,
+) -> std::io::Result<()> {
     let thread = runtime::spawn_thread(name, || {
         if let Err(error) = runtime::lower_thread_priority() {
             tracing::debug!(%error, "cannot lower the priority of a scan");

@@ -48,7 +48,17 @@ impl Page {
         let versions = versions.into_iter().rev().map(|it| (it.to_string(), format!("Version {it} only")));
         let targets =
             [(String::new(), "What registering would check".to_owned())].into_iter().chain(versions).collect();
-        Ok(Page { subject: subject.to_owned(), level, is_compatible: None, messages: Vec::new(), lines: Vec::new(), checked: String::new(), latest, form, targets })
+        Ok(Page {
+            subject: subject.to_owned(),
+            level,
+            is_compatible: None,
+            messages: Vec::new(),
+            lines: Vec::new(),
+            checked: String::new(),
+            latest,
+            form,
+            targets,
+        })
     }
 
     /// Checks the form's schema, and returns it if it is compatible.
@@ -99,10 +109,14 @@ pub(super) async fn register(context: Context) -> Outcome {
     match page.check(&registry).await {
         None => page.form.fail("Nothing was registered."),
         Some(_) if page.form.get("checked") != page.checked => {
-            page.form.fail("The schema or the subject has changed since the check. Review the diff, and register again.");
+            page.form
+                .fail("The schema or the subject has changed since the check. Review the diff, and register again.");
         }
         Some(definition) => match registry.register(&page.subject, &definition, false).await {
-            Ok(it) => return context.redirect(super::path(&page.subject), &format!("The schema is registered with id {}.", it.id)),
+            Ok(it) => {
+                return context
+                    .redirect(super::path(&page.subject), &format!("The schema is registered with id {}.", it.id));
+            }
             Err(error) => page.form.fail(error),
         },
     }

@@ -5,7 +5,8 @@ use serde::Serialize;
 
 use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 
-pub(super) const LEVELS: [&str; 7] = ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
+pub(super) const LEVELS: [&str; 7] =
+    ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const LEVEL_KEY: &str = "compatibilityLevel";
 
 #[derive(Template, Serialize)]
@@ -66,7 +67,9 @@ pub(super) async fn set_subject_level(context: Context) -> Outcome {
     if let Some(config) = registry.config(Some(subject), false).await?.filter(|it| it.contains_key(LEVEL_KEY)) {
         // The REST API can only delete a whole configuration.
         if let Some(key) = config.keys().find(|key| *key != LEVEL_KEY) {
-            return Err(Error::invalid(format!("This would also remove the subject's setting {key}. Choose a level instead.")));
+            return Err(Error::invalid(format!(
+                "This would also remove the subject's setting {key}. Choose a level instead."
+            )));
         }
         registry.delete_config(Some(subject)).await?;
     }
@@ -77,7 +80,10 @@ async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
     let level = context.form().get("level").to_owned();
     let config = serde_json::Map::from_iter([(LEVEL_KEY.to_owned(), level.as_str().into())]);
     super::registry(context)?.set_config(subject, config).await?;
-    context.redirect(subject.map_or("schemas".to_owned(), super::path), &format!("The compatibility level is now {level}."))
+    context.redirect(
+        subject.map_or("schemas".to_owned(), super::path),
+        &format!("The compatibility level is now {level}."),
+    )
 }
 
 /// A soft delete, so records with these schemas stay readable.
@@ -88,10 +94,15 @@ pub(super) async fn delete(context: Context) -> Outcome {
     if page.form.confirm(subject) && page.form.is_valid() {
         let deleted = match version {
             None => registry.delete_subject(subject, false).await.map(|_| format!("Deleted the subject {subject}.")),
-            _ => registry.delete_version(subject, version, false).await.map(|it| format!("Deleted version {it} of {subject}.")),
+            _ => registry
+                .delete_version(subject, version, false)
+                .await
+                .map(|it| format!("Deleted version {it} of {subject}.")),
         };
         match deleted {
-            Ok(message) if version.is_some() && page.versions.len() > 1 => return context.redirect(super::path(subject), &message),
+            Ok(message) if version.is_some() && page.versions.len() > 1 => {
+                return context.redirect(super::path(subject), &message);
+            }
             Ok(message) => return context.redirect("schemas", &message),
             Err(error) => page.form.fail(error),
         }

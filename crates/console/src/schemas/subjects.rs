@@ -37,12 +37,14 @@ impl Page {
 
 pub(crate) async fn show(context: Context) -> Outcome {
     let (topic, listing) = (crate::topics::scope(&context).await?, Listing::new(&context, "name"));
-    let mut page = Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
+    let mut page =
+        Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
     if let Some(registry) = context.registry()? {
         let topic = page.topic.as_deref();
         let (subjects, level) = tokio::join!(registry.subjects(topic, false), super::level(&context, &registry, None));
         let mut subjects = subjects?;
-        subjects.retain(|subject| page.listing.matches(subject) && topic.is_none_or(|topic| belongs_to(subject, topic)));
+        subjects
+            .retain(|subject| page.listing.matches(subject) && topic.is_none_or(|topic| belongs_to(subject, topic)));
         subjects.sort();
         (page.has_registry, page.default_level, page.subjects) = (true, level, page.listing.page_of(subjects));
         for subjects in page.subjects.chunks(LOOKUPS_AT_ONCE) {

@@ -100,24 +100,32 @@ pub(crate) struct AclTable {
 }
 
 impl AclTable {
-/// All ACLs, or those that apply to a resource by its name, a prefix or the wildcard.
-pub(crate) async fn load(context: &Context, resource: Option<(AclResourceType, String)>) -> Result<AclTable, Error> {
-    let mut listing = Listing::new(context, "principal");
-    let create = resource.as_ref().map(|(kind, name)| Link::to("security/create-acl").with("resource_type", kind.name()).with("resource", name));
-    let pattern = if resource.is_some() { PatternFilter::Match } else { PatternFilter::Any };
-    let (kind, name) = resource.unzip();
-    let described = match context.admin().describe_acls(&AclFilter { kind, name, pattern, ..AclFilter::default() }).await {
-        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => None,
-        described => Some(described?),
-    };
-    let mut acls: Vec<Entry> = described.iter().flatten().map(Entry::of).collect();
-    acls.retain(|acl| listing.search.is_empty() || listing.matches(&acl.fields().map(|(_, value)| value).join(" ")));
-    acls.sort();
-    if listing.sort == "resource" {
-        acls.sort_by(|a, b| (a.resource_type, &a.resource).cmp(&(b.resource_type, &b.resource)));
+    /// All ACLs, or those that apply to a resource by its name, a prefix or the wildcard.
+    pub(crate) async fn load(
+        context: &Context,
+        resource: Option<(AclResourceType, String)>,
+    ) -> Result<AclTable, Error> {
+        let mut listing = Listing::new(context, "principal");
+        let create = resource.as_ref().map(|(kind, name)| {
+            Link::to("security/create-acl").with("resource_type", kind.name()).with("resource", name)
+        });
+        let pattern = if resource.is_some() { PatternFilter::Match } else { PatternFilter::Any };
+        let (kind, name) = resource.unzip();
+        let described =
+            match context.admin().describe_acls(&AclFilter { kind, name, pattern, ..AclFilter::default() }).await {
+                Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => None,
+                described => Some(described?),
+            };
+        let mut acls: Vec<Entry> = described.iter().flatten().map(Entry::of).collect();
+        acls.retain(|acl| {
+            listing.search.is_empty() || listing.matches(&acl.fields().map(|(_, value)| value).join(" "))
+        });
+        acls.sort();
+        if listing.sort == "resource" {
+            acls.sort_by(|a, b| (a.resource_type, &a.resource).cmp(&(b.resource_type, &b.resource)));
+        }
+        Ok(AclTable { has_authorizer: described.is_some(), acls: listing.page_of(acls), listing, create })
     }
-    Ok(AclTable { has_authorizer: described.is_some(), acls: listing.page_of(acls), listing, create })
-}
 }
 
 #[derive(Serialize, Template)]

@@ -46,7 +46,10 @@ impl Entry {
                 _ => "Default",
             },
             is_set_on_topic: entry.source == ConfigSource::DynamicTopic,
-            is_set_dynamically: matches!(entry.source, ConfigSource::DynamicTopic | ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker),
+            is_set_dynamically: matches!(
+                entry.source,
+                ConfigSource::DynamicTopic | ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker
+            ),
             is_sensitive: entry.is_sensitive,
             is_read_only: entry.is_read_only,
             documentation: entry.documentation.unwrap_or_default(),

@@ -26,7 +26,13 @@ struct Page {
 
 async fn load(context: &Context) -> Result<Page, Error> {
     let topic = describe(context).await?;
-    Ok(Page { is_of_a_service: context.config().service_topics.contains(&topic.name), name: topic.name, partitions: topic.partitions.len(), is_internal: topic.is_internal, ..Page::default() })
+    Ok(Page {
+        is_of_a_service: context.config().service_topics.contains(&topic.name),
+        name: topic.name,
+        partitions: topic.partitions.len(),
+        is_internal: topic.is_internal,
+        ..Page::default()
+    })
 }
 
 pub(super) async fn show(context: Context) -> Outcome {

@@ -43,7 +43,16 @@ impl Partition {
     fn new(described: PartitionDescription, log: Option<Log>) -> Partition {
         let PartitionDescription { partition, leader, replicas, isr, .. } = described;
         let (start_offset, end_offset) = log.map(|log| (log.start_offset, log.end_offset)).unzip();
-        Partition { partition, leader, replicas, isr, start_offset, end_offset, bytes: log.map(|log| log.bytes), ..Partition::default() }
+        Partition {
+            partition,
+            leader,
+            replicas,
+            isr,
+            start_offset,
+            end_offset,
+            bytes: log.map(|log| log.bytes),
+            ..Partition::default()
+        }
     }
 
     /// The tone and the text of the partition's state.

@@ -75,9 +75,16 @@ async fn a_dynamic_key_is_set_for_one_broker_or_all_and_removed() {
     const KEY: &str = "message.max.bytes";
     let (_broker, browser) = support::open().await;
     let path = format!("/brokers/{}", browser.json("/brokers").await["brokers"][0]["id"]);
-    for (scope, value, reset, expected) in [("cluster", "5000", "", "5000"), ("broker", "6000", "", "6000"), ("broker", "", "true", "5000")] {
-        browser.submit(&format!("{path}/config"), &[("key", KEY), ("scope", scope), ("value", value), ("reset", reset)]).await;
-        eventually(expected, async || browser.json(&format!("{path}?q={KEY}")).await["entries"][0]["value"] == expected).await;
+    for (scope, value, reset, expected) in
+        [("cluster", "5000", "", "5000"), ("broker", "6000", "", "6000"), ("broker", "", "true", "5000")]
+    {
+        browser
+            .submit(&format!("{path}/config"), &[("key", KEY), ("scope", scope), ("value", value), ("reset", reset)])
+            .await;
+        eventually(expected, async || {
+            browser.json(&format!("{path}?q={KEY}")).await["entries"][0]["value"] == expected
+        })
+        .await;
     }
     for (key, value) in [(KEY, "many"), ("node.id", "7")] {
         assert_eq!(browser.post(&format!("{path}/config"), &[("key", key), ("value", value)]).await.status, 422);

@@ -38,7 +38,8 @@ async fn the_lag_in_a_topic_counts_the_committed_records_of_generated_transactio
     }
     let mut lags = Vec::new();
     for offset in 0..is_readable.len() {
-        let offsets = [("t", offset as i64), ("other", 0)].map(|(topic, at)| (TopicPartition::new(topic, 0), CommittedOffset::new(at)));
+        let offsets = [("t", offset as i64), ("other", 0)]
+            .map(|(topic, at)| (TopicPartition::new(topic, 0), CommittedOffset::new(at)));
         admin.alter_group_offsets(&format!("g{offset:02}"), offsets).await.unwrap();
         lags.push(is_readable[offset..].iter().filter(|it| **it).count());
     }
@@ -74,11 +75,27 @@ async fn a_topic_has_the_acls_that_match_its_name() {
     let broker = TestBroker::secured_with(&[]).await;
     let browser = support::secured(&broker, &[]).await.login("admin").await;
     browser.submit("/create-topic", &[("name", "orders")]).await;
-    for (kind, pattern, name) in [("Topic", "Literal", "*"), ("Topic", "Literal", "o"), ("Group", "Literal", "orders"), ("Topic", "Prefixed", "or")] {
-        let acl = [("principal", "User:a"), ("permission", "Allow"), ("ALL", "true"), ("resource_type", kind), ("pattern", pattern), ("resource", name), ("host", "*")];
+    for (kind, pattern, name) in [
+        ("Topic", "Literal", "*"),
+        ("Topic", "Literal", "o"),
+        ("Group", "Literal", "orders"),
+        ("Topic", "Prefixed", "or"),
+    ] {
+        let acl = [
+            ("principal", "User:a"),
+            ("permission", "Allow"),
+            ("ALL", "true"),
+            ("resource_type", kind),
+            ("pattern", pattern),
+            ("resource", name),
+            ("host", "*"),
+        ];
         browser.submit("/security/create-acl", &acl).await;
     }
-    eventually("the ACLs", async || column(&browser, "/topics/orders/acls", "acls", "/resource").await == json!(["*", "or"])).await;
+    eventually("the ACLs", async || {
+        column(&browser, "/topics/orders/acls", "acls", "/resource").await == json!(["*", "or"])
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,11 +104,18 @@ async fn a_topic_has_the_connectors_of_the_chosen_connect_cluster() {
     let (broker, worker, _) = crate::connect::start(directory.path()).await;
     let browser = support::start(&broker.address().to_string(), &[("connect.eu.url", worker.url())]).await;
     create_topic(&admin(&broker), "orders", 1).await;
-    for (name, key, value) in [("a", "config.topics", "x, orders"), ("b", "config.topics.regex", "ord.*"), ("c", "config.topics.regex", "ord")] {
+    for (name, key, value) in [
+        ("a", "config.topics", "x, orders"),
+        ("b", "config.topics.regex", "ord.*"),
+        ("c", "config.topics.regex", "ord"),
+    ] {
         let fields = [("class", "org.apache.kafka.connect.file.FileStreamSinkConnector"), ("name", name), (key, value)];
         let page = browser.submit("/connect-clusters/eu/create-connector", &fields).await;
         assert!(page.contains(r#"<base href="/connect-clusters/eu/">"#));
     }
-    assert_eq!(column(&browser, "/connect-clusters/eu/topics/orders/connectors", "connectors", "/name").await, json!(["a", "b"]));
+    assert_eq!(
+        column(&browser, "/connect-clusters/eu/topics/orders/connectors", "connectors", "/name").await,
+        json!(["a", "b"])
+    );
     assert_eq!(browser.json("/connect").await["is_configured"], false);
 }

@@ -73,7 +73,10 @@ async fn a_large_upload_is_rejected_before_its_body_arrives() {
     let (_broker, browser) = support::open().await;
     let address = browser.request(Method::GET, "/").build().unwrap().url().authority().to_owned();
     let (mut stream, mut status) = (tokio::net::TcpStream::connect(address).await.unwrap(), [0; 12]);
-    stream.write_all(b"POST /records/t/protobuf HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2000000\r\n\r\n").await.unwrap();
+    stream
+        .write_all(b"POST /records/t/protobuf HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2000000\r\n\r\n")
+        .await
+        .unwrap();
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 413");
 }
@@ -87,7 +90,8 @@ async fn samples_are_valid_and_a_copy_keeps_its_schema() {
         {"type": "long", "logicalType": "timestamp-millis"}, {"type": "enum", "name": "E", "symbols": ["A"]},
         {"type": "fixed", "name": "F", "size": 2}, "double",
     ]);
-    let fields = types.as_array().unwrap().iter().zip(0..).map(|(kind, n)| json!({"name": format!("f{n}"), "type": kind}));
+    let fields =
+        types.as_array().unwrap().iter().zip(0..).map(|(kind, n)| json!({"name": format!("f{n}"), "type": kind}));
     let avro = json!({"type": "record", "name": "Node", "fields": Vec::from_iter(fields)});
     let protobuf = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; message Node { Node f0 = 1; int64 f1 = 2;
         repeated string f2 = 3; map<string, int32> f3 = 4; oneof o { bool a = 5; string b = 6; } google.protobuf.Timestamp t = 7; }";
@@ -97,7 +101,11 @@ async fn samples_are_valid_and_a_copy_keeps_its_schema() {
         "f3": {"type": "string", "enum": ["EUR"]}, "f4": {"type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 1},
     }});
     browser.submit("/schema-level", &[("level", "NONE")]).await;
-    for (kind, schema) in [(SchemaType::Avro, avro.to_string()), (SchemaType::Protobuf, protobuf.to_owned()), (SchemaType::Json, json.to_string())] {
+    for (kind, schema) in [
+        (SchemaType::Avro, avro.to_string()),
+        (SchemaType::Protobuf, protobuf.to_owned()),
+        (SchemaType::Json, json.to_string()),
+    ] {
         let (topic, subject) = (kind.as_str(), format!("{kind}-value"));
         create_topic(&admin(&broker), topic, 1).await;
         client.register(&subject, &Definition::new(kind, schema), false).await.unwrap();
@@ -114,8 +122,10 @@ async fn samples_are_valid_and_a_copy_keeps_its_schema() {
 async fn an_unedited_copy_of_a_generated_record_is_identical() {
     let (broker, browser) = support::open().await;
     create_topic(&admin(&broker), "t", 1).await;
-    let (producer, random) = (Producer::new(ProducerConfig::new(broker.address().to_string())).unwrap(), runtime::Random::seeded(8));
-    let texts: [&[u8]; 8] = [b"", b"a", b"\n a \n", b"a\r\nb", b"\xff\0", b"{ \"a\": 1.0 }", b"%41=&#34;", "ž".as_bytes()];
+    let (producer, random) =
+        (Producer::new(ProducerConfig::new(broker.address().to_string())).unwrap(), runtime::Random::seeded(8));
+    let texts: [&[u8]; 8] =
+        [b"", b"a", b"\n a \n", b"a\r\nb", b"\xff\0", b"{ \"a\": 1.0 }", b"%41=&#34;", "ž".as_bytes()];
     let pick = || texts.get(random.next_u64() as usize % 9).copied();
     for number in 0..24 {
         let headers = [(["a", " a", "a=b"][number % 3], pick()), ("a", pick())];
@@ -131,7 +141,8 @@ async fn an_unedited_copy_of_a_generated_record_is_identical() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_view_search_or_decoder_reveals_a_masked_field() {
     let Setup { broker: _store, registry, client, .. } = setup().await;
-    let schema = Definition::new(SchemaType::Protobuf, "syntax = 'proto3'; message Card { string pin = 1; string owner = 2; }");
+    let schema =
+        Definition::new(SchemaType::Protobuf, "syntax = 'proto3'; message Card { string pin = 1; string owner = 2; }");
     client.register("t-value", &schema, false).await.unwrap();
     let (broker, url) = (TestBroker::secured_with(&[]).await, registry.urls()[0].clone());
     let keys = [
@@ -143,14 +154,29 @@ async fn no_view_search_or_decoder_reveals_a_masked_field() {
     let console = support::secured(&broker, &keys).await;
     let (admin, alice) = (console.login("admin").await, console.login("alice").await);
     admin.submit("/create-topic", &[("name", "t")]).await;
-    let acl = [("principal", "User:alice"), ("permission", "Allow"), ("ALL", "true"), ("resource_type", "Topic"), ("pattern", "Literal"), ("resource", "t"), ("host", "*")];
+    let acl = [
+        ("principal", "User:alice"),
+        ("permission", "Allow"),
+        ("ALL", "true"),
+        ("resource_type", "Topic"),
+        ("pattern", "Literal"),
+        ("resource", "t"),
+        ("host", "*"),
+    ];
     admin.submit("/security/create-acl", &acl).await;
     let card = r#"{"pin":"s3cret","owner":"Ada"}"#;
     for (encoding, value) in [("json", card), ("schema", card), ("text", &card[..20]), ("hex", "a6 733363726574")] {
-        admin.submit("/records/t/produce", &[("key", "s3cret"), ("headers", "PIN=s3cret"), ("value_encoding", encoding), ("value", value)]).await;
+        admin
+            .submit(
+                "/records/t/produce",
+                &[("key", "s3cret"), ("headers", "PIN=s3cret"), ("value_encoding", encoding), ("value", value)],
+            )
+            .await;
     }
-    let lists = ["", "?as=json", "?value_as=msgpack", "?value_as=hex", "?columns=value.pin,header.PIN", "/search?value=d"];
-    let others = ["/export", "/export?format=csv", "/export?value_as=text", "/0/0", "/0/1/bytes", "/0/0/bytes?part=key", "/0/3"];
+    let lists =
+        ["", "?as=json", "?value_as=msgpack", "?value_as=hex", "?columns=value.pin,header.PIN", "/search?value=d"];
+    let others =
+        ["/export", "/export?format=csv", "/export?value_as=text", "/0/0", "/0/1/bytes", "/0/0/bytes?part=key", "/0/3"];
     let mut views = vec![String::new()];
     let mut tail = alice.request(Method::GET, "/records/t/tail?after=0").send().await.unwrap();
     while !views[0].contains("\"warning\"") {
@@ -159,10 +185,18 @@ async fn no_view_search_or_decoder_reveals_a_masked_field() {
     for path in lists.iter().chain(&others) {
         views.push(alice.html(&format!("/records/t{path}")).await);
     }
-    views.iter().for_each(|it| assert!(it.contains("[hidden]") && !it.contains("s3cret") && !it.contains("73 33"), "{it}"));
-    for (query, expected) in [("value=s3c", [4, 0]), ("key=s3c", [4, 0]), ("header=PIN=s", [4, 0]), ("filter=value.owner=='Ada'", [2, 2])] {
+    views
+        .iter()
+        .for_each(|it| assert!(it.contains("[hidden]") && !it.contains("s3cret") && !it.contains("73 33"), "{it}"));
+    for (query, expected) in
+        [("value=s3c", [4, 0]), ("key=s3c", [4, 0]), ("header=PIN=s", [4, 0]), ("filter=value.owner=='Ada'", [2, 2])]
+    {
         let path = format!("/records/t/export?{query}");
-        assert_eq!([admin.html(&path).await, alice.html(&path).await].map(|it| it.lines().count()), expected, "{query}");
+        assert_eq!(
+            [admin.html(&path).await, alice.html(&path).await].map(|it| it.lines().count()),
+            expected,
+            "{query}"
+        );
     }
     assert_eq!(contents(&alice, "t").await[1][1], json!({"pin": "[hidden]", "owner": "Ada"}));
     registry.stop().await;

@@ -140,11 +140,17 @@ async fn only_a_checked_schema_is_registered_and_a_deleted_one_keeps_its_id() {
     assert_eq!([register(int, long).await, register(int, int).await, register(string, string).await], [422, 303, 422]);
     browser.submit("/schemas/s/level", &[("level", "NONE")]).await;
     assert_eq!(register(string, string).await, 303);
-    assert_eq!(browser.json("/schemas").await["details"], json!([{"schema_type": "Avro", "latest_version": 2, "level": "NONE"}]));
+    assert_eq!(
+        browser.json("/schemas").await["details"],
+        json!([{"schema_type": "Avro", "latest_version": 2, "level": "NONE"}])
+    );
     browser.submit("/schema-level", &[("level", "FULL")]).await;
     assert!(browser.submit("/schemas/s/level", &[]).await.contains("FULL"));
     for (version, confirm, status) in [("2", "x", 422), ("", "s", 422), ("two", "s", 422), ("2", "s", 303)] {
-        assert_eq!(browser.post("/schemas/s/delete", &[("version", version), ("confirm", confirm)]).await.status, status);
+        assert_eq!(
+            browser.post("/schemas/s/delete", &[("version", version), ("confirm", confirm)]).await.status,
+            status
+        );
     }
     assert_eq!(client.versions("s", false).await.unwrap(), [1]);
     assert!(browser.submit("/schemas/s/delete", &[("version", "all"), ("confirm", "s")]).await.contains("No subjects"));

@@ -150,7 +150,8 @@ pub fn produce_fields(html: &str) -> Vec<(String, String)> {
         r#"<textarea name="(\w+)"[^>]*>\n([^<]*)"#,
         r#"<select name="(\w+)">(?:\s*<option[^<]*</option>)*\s*<option value="(\w+)" selected"#,
     ];
-    let escapes = [("&#34;", "\""), ("&#39;", "'"), ("&#60;", "<"), ("&#62;", ">"), ("&#38;", "&"), ("\r", "\n"), ("\n", "\r\n")];
+    let escapes =
+        [("&#34;", "\""), ("&#39;", "'"), ("&#60;", "<"), ("&#62;", ">"), ("&#38;", "&"), ("\r", "\n"), ("\n", "\r\n")];
     let unescape = |text: &str| escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
     let patterns = patterns.map(|pattern| regex::Regex::new(pattern).expect("a valid pattern"));
     patterns.iter().flat_map(|it| it.captures_iter(html)).map(|it| (it[1].to_owned(), unescape(&it[2]))).collect()

@@ -97,7 +97,11 @@ pub(super) fn alter_each<C>(
     results
 }
 
-pub(super) fn change(draft: &mut Draft<'_>, resource: &ConfigResource, mut changes: Vec<Change>) -> Result<(), Refusal> {
+pub(super) fn change(
+    draft: &mut Draft<'_>,
+    resource: &ConfigResource,
+    mut changes: Vec<Change>,
+) -> Result<(), Refusal> {
     check_kind(resource)?;
     let present = draft.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = Configs::clone(&present);

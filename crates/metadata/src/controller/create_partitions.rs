@@ -61,7 +61,12 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     results
 }
 
-pub(super) fn extend(draft: &mut Draft<'_>, more: &MorePartitions, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
+pub(super) fn extend(
+    draft: &mut Draft<'_>,
+    more: &MorePartitions,
+    left: &mut usize,
+    random: &mut Random,
+) -> Result<(), Refusal> {
     let Some(topic) = draft.image().topic(&more.name).cloned() else {
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };

@@ -142,7 +142,8 @@ pub(super) fn forget_topic(draft: &mut Draft<'_>, name: &str) {
 /// Rejects a change of a topic that is being mirrored.
 pub(super) fn check_not_mirrored(draft: &Draft<'_>, topic: &str, remedy: &str) -> Result<(), Refusal> {
     draft.image().read_only_topic(topic).map_or(Ok(()), |state| {
-        let message = format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());
+        let message =
+            format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());
         Err(Refusal::new(ErrorCode::PolicyViolation, message))
     })
 }

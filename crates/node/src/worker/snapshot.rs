@@ -81,9 +81,12 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<Value, Failure>
     loop {
         let offsets = rest.get(&["connectors", name, "offsets"], "").await?;
         let mut offsets = offsets["offsets"].as_array().into_iter().flatten();
-        let outcome = offsets.find_map(|entry| connectors::snapshot_outcome(entry["offset"].as_object()?, signal.as_str()?));
+        let outcome =
+            offsets.find_map(|entry| connectors::snapshot_outcome(entry["offset"].as_object()?, signal.as_str()?));
         if let Some(outcome) = outcome {
-            return outcome.map(Value::from).map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")));
+            return outcome
+                .map(Value::from)
+                .map_err(|error| Failure::new(format!("the snapshot is incomplete: {error}")));
         }
         let status = rest.get(&["connectors", name, "status"], "").await?;
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);

@@ -7,7 +7,11 @@ use super::replicas::emptiest;
 use super::{Broker, Goal, Move, Obstacle, Obstacles, Partition, missing_racks, reject, unusable_targets};
 
 /// Returns the moves that give each of `partitions` this number of replicas, spread over racks and brokers.
-pub fn change_factor(brokers: &[Broker], partitions: &[Partition], factor: NonZeroUsize) -> Result<Vec<Move>, Obstacles> {
+pub fn change_factor(
+    brokers: &[Broker],
+    partitions: &[Partition],
+    factor: NonZeroUsize,
+) -> Result<Vec<Move>, Obstacles> {
     reject(missing_racks(brokers, Goal::Rebalance))?;
     let mut layout = Layout::new(brokers, partitions, Goal::Rebalance);
     let obstacles = partitions.iter().enumerate().filter_map(|(index, partition)| {
@@ -25,7 +29,8 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
     }
     let size = layout.size(partition);
     while layout.replicas[partition].len() < factor {
-        let candidates: Vec<usize> = layout.available.iter().copied().filter(|&to| !layout.holds(to, partition)).collect();
+        let candidates: Vec<usize> =
+            layout.available.iter().copied().filter(|&to| !layout.holds(to, partition)).collect();
         let to = emptiest(layout, partition, &candidates, |to| layout.in_rack_of(to, partition));
         let to = to.unwrap_or(Err(Obstacle::TooFewBrokers))?;
         layout.replicas[partition].push(to);
@@ -55,7 +60,13 @@ mod tests {
 
     #[test]
     fn every_change_keeps_the_leader_and_uses_all_racks() {
-        let broker = |id: i32| Broker { id, rack: Some((id % 3).to_string()), state: State::Available, free_bytes: 99, disk_bytes: 99 };
+        let broker = |id: i32| Broker {
+            id,
+            rack: Some((id % 3).to_string()),
+            state: State::Available,
+            free_bytes: 99,
+            disk_bytes: 99,
+        };
         let brokers: Vec<Broker> = (0..6).map(broker).collect();
         for (old, new) in (1..=6).flat_map(|old| (1..=7).map(move |new| (old, new))) {
             let partition = |number: i32| Partition {
@@ -64,7 +75,8 @@ mod tests {
                 bytes: 1,
                 has_leader: true,
             };
-            let planned = change_factor(&brokers, &Vec::from_iter((0..12).map(partition)), NonZeroUsize::new(new).unwrap());
+            let planned =
+                change_factor(&brokers, &Vec::from_iter((0..12).map(partition)), NonZeroUsize::new(new).unwrap());
             assert_eq!(planned.as_ref().ok().map(Vec::len), (new < 7).then_some(if old == new { 0 } else { 12 }));
             for it in planned.unwrap_or_default() {
                 let distinct = |modulus: i32| it.to.iter().map(|id| id % modulus).collect::<BTreeSet<_>>().len();

@@ -57,7 +57,9 @@ pub struct Load {
 /// The reassignments in progress.
 pub fn in_progress(snapshot: &Snapshot) -> Vec<Move> {
     let moving = snapshot.partitions.iter().filter(|it| it.reassignment.is_some());
-    moving.map(|it| Move { key: it.key.clone(), from: it.origin(), to: it.target(), bytes: snapshot.size_of(it) }).collect()
+    moving
+        .map(|it| Move { key: it.key.clone(), from: it.origin(), to: it.target(), bytes: snapshot.size_of(it) })
+        .collect()
 }
 
 /// The final replicas of every partition that moves.

@@ -40,10 +40,23 @@ pub(super) struct Mover<'a> {
 
 impl<'a> Mover<'a> {
     /// `resumed` are the reassignments that are in progress already.
-    pub(super) fn new(admin: &'a Admin, observer: &'a dyn Observer, resumed: &'a [Move], moves: &'a [Move]) -> Mover<'a> {
+    pub(super) fn new(
+        admin: &'a Admin,
+        observer: &'a dyn Observer,
+        resumed: &'a [Move],
+        moves: &'a [Move],
+    ) -> Mover<'a> {
         let total = (resumed.len() + moves.len(), resumed.iter().chain(moves).map(Move::copied_bytes).sum());
         let running = resumed.iter().map(|it| (&it.key, it)).collect();
-        Mover { admin, observer, pending: moves.iter().collect(), running, total, copied: BTreeMap::new(), down: BTreeSet::new() }
+        Mover {
+            admin,
+            observer,
+            pending: moves.iter().collect(),
+            running,
+            total,
+            copied: BTreeMap::new(),
+            down: BTreeSet::new(),
+        }
     }
 
     /// Returns when no reassignment of the run is in progress any more.
@@ -87,7 +100,8 @@ impl<'a> Mover<'a> {
         self.running.extend(starting.iter().map(|&it| (&it.key, it)));
         let running: Vec<&Move> = self.running.values().copied().collect();
         throttle.apply(self.admin, &starting, &running).await?;
-        let (moved, resized): (Vec<&Move>, Vec<&Move>) = starting.into_iter().partition(|it| it.from.len() == it.to.len());
+        let (moved, resized): (Vec<&Move>, Vec<&Move>) =
+            starting.into_iter().partition(|it| it.from.len() == it.to.len());
         let mut outcomes = self.admin.move_partitions(moved.iter().map(|it| (it.key.clone(), it.to.clone()))).await;
         let resized = resized.iter().map(|it| (it.key.clone(), Some(it.to.clone())));
         outcomes.extend(self.admin.alter_partition_reassignments(resized).await);
@@ -163,7 +177,11 @@ pub(super) async fn verify(admin: &Admin, mut targets: BTreeMap<TopicPartition, 
         if !targets.is_empty() {
             if began.elapsed() > METADATA_TIMEOUT {
                 let keys: Vec<TopicPartition> = targets.into_keys().collect();
-                return Err(AdminError::Invalid(format!("another client has cancelled or changed moves: {}", some_of(&keys))).into());
+                return Err(AdminError::Invalid(format!(
+                    "another client has cancelled or changed moves: {}",
+                    some_of(&keys)
+                ))
+                .into());
             }
             sleep(POLL_INTERVAL).await;
         }

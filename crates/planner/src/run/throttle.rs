@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 
 use health::finding::{Finding, named, named_are};
-use health::snapshot::{ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics};
+use health::snapshot::{
+    ALL_REPLICAS, Liveness, Snapshot, THROTTLE_LISTS, THROTTLED_LEADERS, is_deleted, throttled_topics,
+};
 use types::NodeId;
 use vltava_client::{
     Admin, AdminError, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Execution, RequestError,

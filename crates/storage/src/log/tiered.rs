@@ -137,7 +137,8 @@ impl Log {
 
     /// The bytes of the segments from the one that holds this offset.
     pub fn size_from(&self, offset: Offset) -> u64 {
-        self.state.peek(|state| (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|it| state.size_of(it)).sum())
+        self.state
+            .peek(|state| (state.floor(offset).unwrap_or(0)..state.segments.len()).map(|it| state.size_of(it)).sum())
     }
 
     /// The number and the bytes of the closed ones among them.
@@ -195,7 +196,8 @@ impl Log {
     pub fn start_from(&self, log_start: Offset, start: &StartState) -> Result<(), StorageError> {
         let (offset, name) = (start.offset, names::file_name(start.offset, names::SNAPSHOT));
         let invalid = |reason: String| StorageError::Damaged { path: self.home.file(&name), position: 0, reason };
-        let mut producers = Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
+        let mut producers =
+            Producers::from_snapshot(&start.producers, offset, self.options.load().max_producers).map_err(invalid)?;
         let mut epochs = Epochs::decode(&start.epochs).map_err(invalid)?;
         if offset < 0 {
             return Err(self.state.load().out_of_range(offset));

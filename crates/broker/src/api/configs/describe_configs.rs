@@ -94,7 +94,10 @@ fn describe(
             let is_listed = |name: &&str| {
                 set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
             };
-            names(Scope::Topic).filter(is_listed).filter_map(|name| config::resolve_topic(name, &set, &layers)).collect()
+            names(Scope::Topic)
+                .filter(is_listed)
+                .filter_map(|name| config::resolve_topic(name, &set, &layers))
+                .collect()
         }
         ResourceType::BROKER if asked.resource_name.is_empty() => {
             let set = live.for_all().keys().filter(|name| wanted(name));

@@ -13,7 +13,8 @@ use crate::request::Context;
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
     if MirrorUpdate::is_in(&request.unknown_tags) {
         let result = update_mirror(&context, &request.unknown_tags).await;
-        let (error_code, error_message) = (super::code_of(&result), result.err().map(|it| it.message).unwrap_or_default());
+        let (error_code, error_message) =
+            (super::code_of(&result), result.err().map(|it| it.message).unwrap_or_default());
         let unknown_tags = MirrorReport { error_code, error_message, ..Default::default() }.to_tags();
         return AllocateProducerIdsResponse { error_code, unknown_tags, ..Default::default() };
     }
@@ -30,8 +31,11 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
 }
 
 async fn update_mirror(context: &Context, tags: &UnknownTags) -> Result<(), Refusal> {
-    context.require_cluster_action().map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
-    let update = MirrorUpdate::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
+    context
+        .require_cluster_action()
+        .map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
+    let update =
+        MirrorUpdate::from_tags(tags).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
     let pick = |answer| if let Answer::NoOp(result) = answer { Some(result) } else { None };
     super::submit(context, Command::UpdateMirror(Box::new(update)), pick).await
 }

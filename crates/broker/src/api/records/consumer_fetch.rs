@@ -118,7 +118,11 @@ impl Reader<'_> {
                     let preferred_replica =
                         read_replica::preferred(self.context, &self.rack, &partition, wanted.fetch_offset);
                     let room = self.max_bytes.saturating_sub(pass.bytes as u32).min(wanted.max_bytes.max(0) as u32);
-                    let room = if pass.bytes >= MAX_REMOTE_BYTES && partition.is_remote(wanted.fetch_offset) { 0 } else { room };
+                    let room = if pass.bytes >= MAX_REMOTE_BYTES && partition.is_remote(wanted.fetch_offset) {
+                        0
+                    } else {
+                        room
+                    };
                     let request = ReadRequest {
                         offset: wanted.fetch_offset,
                         max_bytes: if preferred_replica.is_some() { 0 } else { room },

@@ -101,7 +101,9 @@ async fn respond(
 
 /// The first offset that awaits its upload; `None` if the topic is not tiered.
 async fn tiered_end(context: &Context, partition: &Partition) -> Result<Option<Offset>, ErrorCode> {
-    let Some(remote) = context.node.broker().remote.as_ref().filter(|_| partition.log().is_tiered()) else { return Ok(None) };
+    let Some(remote) = context.node.broker().remote.as_ref().filter(|_| partition.log().is_tiered()) else {
+        return Ok(None);
+    };
     Box::pin(tasks::timeout(CATALOG_TIMEOUT, remote.catalog.loaded(partition.remote_key()))).await;
     remote.tiered_end(partition).map(Some).ok_or(ErrorCode::OffsetNotAvailable)
 }
@@ -137,13 +139,17 @@ async fn look_up(
     let at = |(offset, epoch): (Offset, LeaderEpoch)| (offset, NO_TIMESTAMP, epoch);
     let found = match asked.timestamp {
         LATEST if is_end_known => return Ok(Some((end, NO_TIMESTAMP, partition.leader_epoch()))),
-        EARLIEST_LOCAL if partition.log().is_tiered() => return Ok(Some(at(partition.with_epoch(partition.local_start())))),
+        EARLIEST_LOCAL if partition.log().is_tiered() => {
+            return Ok(Some(at(partition.with_epoch(partition.local_start()))));
+        }
         EARLIEST | EARLIEST_LOCAL => return Ok(Some(at(partition.earliest()))),
         LATEST_TIERED => {
             let end = tiered_end(context, partition).await?.filter(|&end| end > partition.log_start());
             return Ok(end.map(|end| at(partition.with_epoch(end - 1))));
         }
-        EARLIEST_PENDING_UPLOAD => return Ok(tiered_end(context, partition).await?.map(|end| at(partition.with_epoch(end)))),
+        EARLIEST_PENDING_UPLOAD => {
+            return Ok(tiered_end(context, partition).await?.map(|end| at(partition.with_epoch(end))));
+        }
         LATEST => None,
         MAX_TIMESTAMP => partition.search(None, work).await?,
         timestamp => partition.search(Some(timestamp), work).await?,

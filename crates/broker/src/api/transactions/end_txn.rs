@@ -34,7 +34,9 @@ pub(crate) async fn handle(context: Context, request: EndTxnRequest) -> EndTxnRe
             })
         };
         match ask::ask_producer(&context.node, &request.transactional_id, command).await {
-            Ok(producer) if request.committed => markers_stored(&context.node, &request.transactional_id).await.map(|()| producer),
+            Ok(producer) if request.committed => {
+                markers_stored(&context.node, &request.transactional_id).await.map(|()| producer)
+            }
             result => result,
         }
     } else {
@@ -57,7 +59,8 @@ async fn markers_stored(node: &Node, transactional_id: &str) -> Result<(), Error
     loop {
         let finished = node.broker().markers.finished.notified();
         let waits = node.broker().transactions.look_at(transactional_id, partitions, |ledger, _| {
-            let prepared = ledger.transaction(transactional_id).filter(|it| it.state == TransactionState::PrepareCommit);
+            let prepared =
+                ledger.transaction(transactional_id).filter(|it| it.state == TransactionState::PrepareCommit);
             Some(prepared.is_some_and(|it| it.partitions.keys().any(|topic| wal.commits_in_bucket(topic))))
         });
         if !waits.ok_or(ErrorCode::NotCoordinator)? {

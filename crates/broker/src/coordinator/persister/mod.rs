@@ -119,7 +119,8 @@ impl Persister {
     ) -> Vec<StateResult> {
         let (mut results, deadline) = (Vec::with_capacity(operations.len()), tasks::now() + TIMEOUT);
         for some in operations.chunks(MAX_CONCURRENT) {
-            let calls: Vec<_> = some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();
+            let calls: Vec<_> =
+                some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();
             results.extend(tasks::join_all(calls).await);
         }
         results

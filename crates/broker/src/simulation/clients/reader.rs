@@ -115,7 +115,10 @@ pub(in crate::simulation) async fn fetch(
         next = last + 1;
     }
     let (high_watermark, last_stable) = (told.high_watermark, told.last_stable_offset);
-    if next == offset && offset < if committed { last_stable } else { high_watermark } && client.history.lock().has_store {
+    if next == offset
+        && offset < if committed { last_stable } else { high_watermark }
+        && client.history.lock().has_store
+    {
         return None;
     }
     Some(Page { found, next, high_watermark, last_stable, leader_epoch, committed })

@@ -78,17 +78,30 @@ impl Contents {
 
     fn check(&self, replica: &Partition) {
         let (plan, committed) = (self.plan(replica), replica.high_watermark());
-        assert!(plan.offsets.end >= committed && plan.gaps.is_empty(), "W1: {replica} has committed {committed}: {plan:?}");
+        assert!(
+            plan.offsets.end >= committed && plan.gaps.is_empty(),
+            "W1: {replica} has committed {committed}: {plan:?}"
+        );
         for piece in plan.pieces.iter().filter(|it| (replica.local_start()..committed).contains(&it.offsets.start)) {
             let (reference, offsets) = (piece.section.reference, piece.offsets.start..piece.offsets.end.min(committed));
-            let stored = self.objects[&reference.object.to_string()].slice(reference.position as usize..reference.range().end as usize);
-            let Ok(Some(Ok(own))) = replica.read_own(offsets.start, reference.length).map(|it| it.map(|it| it.read())) else { continue };
-            assert!(batches_in(&stored, offsets.clone()).starts_with(&batches_in(&own, offsets)), "W2: {replica} differs from {piece:?}");
+            let stored = self.objects[&reference.object.to_string()]
+                .slice(reference.position as usize..reference.range().end as usize);
+            let Ok(Some(Ok(own))) = replica.read_own(offsets.start, reference.length).map(|it| it.map(|it| it.read()))
+            else {
+                continue;
+            };
+            assert!(
+                batches_in(&stored, offsets.clone()).starts_with(&batches_in(&own, offsets)),
+                "W2: {replica} differs from {piece:?}"
+            );
         }
         // A deposed leader's objects may have been swept.
         if replica.leader_epoch() >= plan.highest_epoch {
             for reference in replica.refer(committed, Some(&mut (1 << 30))).into_iter().flat_map(|it| it.0.references) {
-                assert!(self.objects.contains_key(&reference.object.to_string()), "W3: {replica} refers to {reference:?}");
+                assert!(
+                    self.objects.contains_key(&reference.object.to_string()),
+                    "W3: {replica} refers to {reference:?}"
+                );
             }
         }
     }
@@ -130,7 +143,9 @@ impl World {
         let brokers: Vec<NodeId> = if shape.brokers == self.shape.brokers { Vec::new() } else { shape.brokers.clone() };
         for id in shape.nodes() {
             let format = Format { cluster_id: cluster_id.to_owned(), ..shape.format_of(id) };
-            let (report, format) = world.prepare_restore(Restore { format, brokers: brokers.clone(), accept_loss, dry_run: false }).unwrap();
+            let (report, format) = world
+                .prepare_restore(Restore { format, brokers: brokers.clone(), accept_loss, dry_run: false })
+                .unwrap();
             world.replace_disk(id, &format.unwrap_or_else(|| panic!("W1: {report:?}")));
         }
         shape.nodes().for_each(|id| world.plan_start(id, 0));
@@ -159,7 +174,12 @@ fn run(seed: u64) {
     world.complete(async move {
         for (topic, partitions) in TOPICS {
             let policy = if topic == COMPACTED { "compact" } else { "delete" };
-            let configs = [DISKLESS[0], ("segment.ms", "8000"), ("cleanup.policy", policy), ("min.cleanable.dirty.ratio", "0.01")];
+            let configs = [
+                DISKLESS[0],
+                ("segment.ms", "8000"),
+                ("cleanup.policy", policy),
+                ("min.cleanable.dirty.ratio", "0.01"),
+            ];
             admin::create(&mut client, topic, partitions, &configs).await;
         }
     });
@@ -172,7 +192,10 @@ fn run(seed: u64) {
         if seed.is_multiple_of(2) {
             world.check_bucket();
         } else if below(4) == 0 {
-            let set = [("diskless.enable", ["true", "true", "false"][below(3)]), ("vltava.diskless.direct", ["never", "auto", "always"][below(3)])];
+            let set = [
+                ("diskless.enable", ["true", "true", "false"][below(3)]),
+                ("vltava.diskless.direct", ["never", "auto", "always"][below(3)]),
+            ];
             let (mut client, topic) = (world.client("switcher"), TOPICS[below(3)].0);
             world.begin(async move { operator::configure(&mut client, Some(topic), &set).await });
         }

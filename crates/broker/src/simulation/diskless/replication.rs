@@ -140,7 +140,8 @@ fn outage_stops_only_mode_never_and_keeps_the_isr() {
         crate::tasks::sleep(Duration::from_secs(1)).await;
         let began = client.now_ms();
         for number in 0..3 {
-            let response = client.ask(11, &produce(&("classic".to_owned(), number), batch("fast"), None)).await.unwrap();
+            let response =
+                client.ask(11, &produce(&("classic".to_owned(), number), batch("fast"), None)).await.unwrap();
             assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "W5");
         }
         client.now_ms() - began

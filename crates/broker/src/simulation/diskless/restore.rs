@@ -31,7 +31,12 @@ impl World {
     fn commit_for(&mut self, group: &str, committed_offset: i64) {
         let partitions = vec![offset_commit_request::Partition { committed_offset, ..Default::default() }];
         let topics = vec![offset_commit_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
-        let request = OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
+        let request = OffsetCommitRequest {
+            group_id: group.into(),
+            generation_id_or_member_epoch: -1,
+            topics,
+            ..Default::default()
+        };
         let mut client = self.client("member");
         self.complete(async move {
             admin::find_coordinator(&mut client, 0).await;
@@ -131,7 +136,9 @@ fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
         world.write(A, value);
     }
     world.run_for(20_000);
-    let is_loss = |world: &mut World| world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0.has_loss();
+    let is_loss = |world: &mut World| {
+        world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0.has_loss()
+    };
     let before = world.bucket.objects();
     for name in before.keys().filter(|name| name.contains("/0/00000000000000000000-")) {
         world.bucket.remove(name);
@@ -146,7 +153,8 @@ fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
         crate::tasks::sleep(Duration::from_secs(1)).await;
         client.ask(11, &produce(&("newer".to_owned(), 0), batch("record"), None)).await.unwrap();
     });
-    let newer = world.bucket.objects().into_keys().filter(|name| name.contains("/metadata/") && !before.contains_key(name));
+    let newer =
+        world.bucket.objects().into_keys().filter(|name| name.contains("/metadata/") && !before.contains_key(name));
     newer.for_each(|name| world.bucket.remove(name));
     assert!(is_loss(&mut world));
 }
@@ -159,13 +167,24 @@ fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
         world.complete(async move {
             admin::find_coordinator(&mut client, 1).await;
             crate::tasks::sleep(Duration::from_secs(1)).await;
-            let init = InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 60_000, ..Default::default() };
+            let init = InitProducerIdRequest {
+                transactional_id: Some(id.into()),
+                transaction_timeout_ms: 60_000,
+                ..Default::default()
+            };
             let InitProducerIdResponse { producer_id, producer_epoch, .. } = client.ask(4, &init).await.unwrap();
             let mut builder = BatchBuilder::new(0).producer(producer_id, producer_epoch, 0).transactional();
             builder.append(client.now_ms(), None, Some(id.as_bytes()), &[]);
-            let response = client.ask(12, &produce(&(TOPIC.to_owned(), 0), builder.build().unwrap(), Some(id))).await.unwrap();
+            let response =
+                client.ask(12, &produce(&(TOPIC.to_owned(), 0), builder.build().unwrap(), Some(id))).await.unwrap();
             assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
-            let end = EndTxnRequest { transactional_id: id.into(), producer_id, producer_epoch, committed, ..Default::default() };
+            let end = EndTxnRequest {
+                transactional_id: id.into(),
+                producer_id,
+                producer_epoch,
+                committed,
+                ..Default::default()
+            };
             assert!(!committed || client.ask(5, &end).await.unwrap().error_code == 0);
         });
     }

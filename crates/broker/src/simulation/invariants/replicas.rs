@@ -143,7 +143,9 @@ impl Replicas {
         if before.is_some_and(|before| before.epoch == epoch && before.high_watermark > now.high_watermark) {
             violated(format!("P3: the high watermark of {partition} went back to {}", now.high_watermark));
         }
-        if now.log_end > partition.start_of_own_records(epoch, leader.start()) && partition.log().latest_epoch() != Some(epoch) {
+        if now.log_end > partition.start_of_own_records(epoch, leader.start())
+            && partition.log().latest_epoch() != Some(epoch)
+        {
             violated(format!("P8: broker {id} leads {partition} in epoch {epoch} and appended a batch of another"));
         }
     }

@@ -76,7 +76,8 @@ impl Transport for Foreign {
             let mut dialed = Dialer { network, node: FOREIGN_HOST }.dial(role, address).await?;
             for (api, version) in [(ApiKey::Fetch, 11), (ApiKey::Metadata, 9)] {
                 let keys = dialed.api_versions.api_keys.iter_mut();
-                keys.filter(|it| it.api_key == api.code() && self.0.ends_with(OLD_PROTOCOL)).for_each(|it| it.max_version = version);
+                keys.filter(|it| it.api_key == api.code() && self.0.ends_with(OLD_PROTOCOL))
+                    .for_each(|it| it.max_version = version);
             }
             Ok(dialed)
         })
@@ -99,7 +100,8 @@ impl Pair {
     fn new(source: &Shape, target: &Shape) -> Pair {
         let mut worlds = [World::new(source), World::new(target)];
         for id in target.nodes() {
-            worlds[1].replace_disk(id, &Format { cluster_id: "dGhlLW90aGVyLWNsdXN0ZQ".to_owned(), ..target.format_of(id) });
+            worlds[1]
+                .replace_disk(id, &Format { cluster_id: "dGhlLW90aGVyLWNsdXN0ZQ".to_owned(), ..target.format_of(id) });
         }
         NETWORKS.set(worlds.iter().map(|it| it.network.clone()).collect());
         let pair = Pair(worlds.map(|it| Rc::new(RefCell::new(it))));
@@ -149,7 +151,8 @@ fn action(name: &str, action: &str) -> MirrorRequest {
 }
 
 fn with_settings(request: MirrorRequest, settings: &[(&str, &str)]) -> MirrorRequest {
-    let setting = |(name, value): &(&str, &str)| Setting { name: (*name).into(), value: (*value).into(), ..Default::default() };
+    let setting =
+        |(name, value): &(&str, &str)| Setting { name: (*name).into(), value: (*value).into(), ..Default::default() };
     MirrorRequest { settings: settings.iter().map(setting).collect(), ..request }
 }
 
@@ -166,7 +169,8 @@ impl World {
         let broker = self.shape.brokers[seed as usize % self.shape.brokers.len()];
         let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
         async move {
-            let response = Connection::open(&network, broker, "operator", Random::seeded(seed))?.ask(0, &request).await.ok()?;
+            let response =
+                Connection::open(&network, broker, "operator", Random::seeded(seed))?.ask(0, &request).await.ok()?;
             Some(MirrorResponse::from_tags(&response.unknown_tags).unwrap())
         }
     }
@@ -188,7 +192,8 @@ impl World {
     }
 
     fn until_topic(&mut self, mirror: &str, topic: &str, holds: impl Fn(&Topic) -> bool) {
-        let is_expected = |it: &MirrorResponse| it.mirrors.iter().flat_map(|it| &it.topics).any(|it| it.name == topic && holds(it));
+        let is_expected =
+            |it: &MirrorResponse| it.mirrors.iter().flat_map(|it| &it.topics).any(|it| it.name == topic && holds(it));
         self.until(&action(mirror, "describe"), is_expected);
     }
 
@@ -201,15 +206,24 @@ impl World {
     }
 
     /// Writes one record to partition 0 as this producer with this sequence number. Returns its offset.
-    fn append(&mut self, topic: &str, producer: Option<(i64, i32)>, value: &str) -> Result<Offset, (ErrorCode, String)> {
-        let mut builder = producer.into_iter().fold(BatchBuilder::new(0), |it, (id, sequence)| it.producer(id, 0, sequence));
+    fn append(
+        &mut self,
+        topic: &str,
+        producer: Option<(i64, i32)>,
+        value: &str,
+    ) -> Result<Offset, (ErrorCode, String)> {
+        let mut builder =
+            producer.into_iter().fold(BatchBuilder::new(0), |it, (id, sequence)| it.producer(id, 0, sequence));
         builder.append(self.clock.now_ms(), Some(b"key"), Some(value.as_bytes()), &[]);
-        let (request, mut client) = (produce(&(topic.to_owned(), 0), builder.build().unwrap(), None), self.client("producer"));
+        let (request, mut client) =
+            (produce(&(topic.to_owned(), 0), builder.build().unwrap(), None), self.client("producer"));
         self.complete(async move {
             loop {
                 match client.ask(11, &request).await.map(|it| it.responses[0].partition_responses[0].clone()) {
                     Ok(it) if it.error_code == 0 => return Ok(it.base_offset),
-                    Ok(it) if !is_passing(code(it.error_code)) => return Err((code(it.error_code), it.error_message.unwrap_or_default().into())),
+                    Ok(it) if !is_passing(code(it.error_code)) => {
+                        return Err((code(it.error_code), it.error_message.unwrap_or_default().into()));
+                    }
                     _ => client.back_off().await,
                 }
             }

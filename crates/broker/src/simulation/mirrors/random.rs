@@ -29,7 +29,8 @@ fn run(seed: u64) {
     } else {
         source.nodes().for_each(|id| pair.source().network.cut(id, FOREIGN_HOST, Duration::from_secs(3_600)));
     }
-    let mut response = switch_with_kills(&mut pair.target(), &action(FORTH, if is_planned { "promote" } else { "failover" }));
+    let mut response =
+        switch_with_kills(&mut pair.target(), &action(FORTH, if is_planned { "promote" } else { "failover" }));
     pair.source().end_faults();
     pair.source().settle();
     check(&pair, &response.mirrors.remove(0).topics, is_planned);
@@ -72,7 +73,10 @@ fn check(pair: &Pair, topics: &[Topic], is_planned: bool) {
             pair.assert_same(&topic.name, number, end);
         }
         let (original, copy) = (pair.source().leader(&topic.name, number), pair.target().leader(&topic.name, number));
-        assert!(!is_planned || (end, partition.aborted_transactions) == (original.log_end(), 0), "M2: {copy} ends at {end}");
+        assert!(
+            !is_planned || (end, partition.aborted_transactions) == (original.log_end(), 0),
+            "M2: {copy} ends at {end}"
+        );
         assert_eq!(copy.log().last_stable_offset(), copy.log_end(), "M3: a transaction is open in {copy}");
         assert!(pair.target().replicas(&topic.name, number).iter().all(|it| it.producers().is_empty()), "M3: {copy}");
     }
@@ -80,7 +84,10 @@ fn check(pair: &Pair, topics: &[Topic], is_planned: bool) {
     for group in ["copies-id-0", "copies-id-1"] {
         let original = pair.source().group_offset(group, "orders");
         let copied = pair.target().group_offset(group, "orders");
-        assert!(copied <= end && (!is_planned || copied == original.min(end)), "M2: {group} is at {copied}, not {original}");
+        assert!(
+            copied <= end && (!is_planned || copied == original.min(end)),
+            "M2: {group} is at {copied}, not {original}"
+        );
     }
     if is_planned {
         let original = latest_values(&mut pair.source());
@@ -96,7 +103,10 @@ fn check(pair: &Pair, topics: &[Topic], is_planned: bool) {
 fn latest_values(world: &mut World) -> std::collections::BTreeMap<Option<String>, (Offset, Option<String>)> {
     let mut client = world.client("reader");
     let found = world.complete(async move { reader::read_all(&mut client, &(COMPACTED.to_owned(), 0), true).await });
-    found.into_iter().filter_map(|it| if let What::Record { key, value } = it.what { Some((key, (it.offset, value))) } else { None }).collect()
+    found
+        .into_iter()
+        .filter_map(|it| if let What::Record { key, value } = it.what { Some((key, (it.offset, value))) } else { None })
+        .collect()
 }
 
 #[test]

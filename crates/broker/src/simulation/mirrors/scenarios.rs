@@ -2,17 +2,21 @@
 
 use metadata::ConfigResource;
 use wire::{
-    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, OffsetCommitRequest,
-    Request, create_partitions_request, delete_records_request, incremental_alter_configs_request as alter,
-    offset_commit_request,
+    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    OffsetCommitRequest, Request, create_partitions_request, delete_records_request,
+    incremental_alter_configs_request as alter, offset_commit_request,
 };
 
 use super::*;
 use crate::simulation::clients::admin;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, shape};
 
-const COMPACT: &[(&str, &str)] =
-    &[("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", "5000")];
+const COMPACT: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "100"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "5000"),
+];
 
 fn single() -> Shape {
     Shape { breaks: 0, ..Shape::single(2) }
@@ -45,7 +49,9 @@ impl Pair {
     /// The topic fails for good, keeps its records, and can be made writable.
     fn assert_fails(&self, cause: &str) {
         let mut target = self.target();
-        target.until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains(cause) && it.error.contains("vltava mirrors"));
+        target.until_topic(FORTH, TOPIC, |it| {
+            it.state == "failed" && it.error.contains(cause) && it.error.contains("vltava mirrors")
+        });
         target.run_for(2_000);
         target.kill(1);
         target.restart(1);
@@ -60,7 +66,13 @@ impl Pair {
 impl World {
     fn call<R: Request<Response: Send> + Send + Sync + 'static>(&mut self, version: i16, request: R) -> R::Response {
         let (network, broker) = (self.network.clone(), self.shape.brokers[0]);
-        self.complete(async move { Connection::open(&network, broker, "admin", Random::seeded(0)).unwrap().ask(version, &request).await.unwrap() })
+        self.complete(async move {
+            Connection::open(&network, broker, "admin", Random::seeded(0))
+                .unwrap()
+                .ask(version, &request)
+                .await
+                .unwrap()
+        })
     }
 
     fn create_topic(&mut self, name: &'static str, configs: &'static [(&str, &str)]) {
@@ -79,20 +91,37 @@ impl World {
     }
 
     fn grow_to(&mut self, count: i32) -> ErrorCode {
-        let topics = vec![create_partitions_request::Topic { name: TOPIC.into(), count, assignments: None, ..Default::default() }];
-        code(self.call(2, CreatePartitionsRequest { topics, timeout_ms: 5_000, ..Default::default() }).results[0].error_code)
+        let topics = vec![create_partitions_request::Topic {
+            name: TOPIC.into(),
+            count,
+            assignments: None,
+            ..Default::default()
+        }];
+        code(
+            self.call(2, CreatePartitionsRequest { topics, timeout_ms: 5_000, ..Default::default() }).results[0]
+                .error_code,
+        )
     }
 
     fn set_topic_config(&mut self, name: &str, value: &str) {
         let configs = vec![alter::Config { name: name.into(), value: Some(value.into()), ..Default::default() }];
-        let resources = vec![alter::Resource { resource_type: 2, resource_name: TOPIC.into(), configs, ..Default::default() }];
-        assert_eq!(self.call(1, IncrementalAlterConfigsRequest { resources, ..Default::default() }).responses[0].error_code, 0);
+        let resources =
+            vec![alter::Resource { resource_type: 2, resource_name: TOPIC.into(), configs, ..Default::default() }];
+        assert_eq!(
+            self.call(1, IncrementalAlterConfigsRequest { resources, ..Default::default() }).responses[0].error_code,
+            0
+        );
     }
 
     fn commit_offset(&mut self, group: &str, committed_offset: Offset) {
-        let partitions = vec![offset_commit_request::Partition { committed_offset, committed_leader_epoch: 0, ..Default::default() }];
+        let partitions = vec![offset_commit_request::Partition {
+            committed_offset,
+            committed_leader_epoch: 0,
+            ..Default::default()
+        }];
         let topics = vec![offset_commit_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
-        let (request, mut client) = (OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }, self.client("consumer"));
+        let (request, mut client) =
+            (OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }, self.client("consumer"));
         self.complete(async move {
             while !client.ask(8, &request).await.is_ok_and(|it| it.topics[0].partitions[0].error_code == 0) {
                 client.back_off().await;
@@ -109,7 +138,9 @@ impl World {
     }
 
     fn until_copied(&mut self, mirror: &str, end: Offset) {
-        self.until_topic(mirror, TOPIC, |it| it.state == "mirroring" && (it.partitions[0].end_offset, it.lag_records) == (end, 0));
+        self.until_topic(mirror, TOPIC, |it| {
+            it.state == "mirroring" && (it.partitions[0].end_offset, it.lag_records) == (end, 0)
+        });
         self.settle();
     }
 }
@@ -141,7 +172,8 @@ fn colliding_producer_loses_nothing_at_any_later_leader() {
 #[test]
 fn topics_partitions_and_configs_follow_and_local_changes_stay() {
     let source = Shape { settings: vec![("log.retention.ms", "-1")], ..single() };
-    let pair = pair_of(&source, &single(), &[("segment.ms", "1000"), ("min.insync.replicas", "2")]).copy(&[("topics.include", "t.*")]);
+    let pair = pair_of(&source, &single(), &[("segment.ms", "1000"), ("min.insync.replicas", "2")])
+        .copy(&[("topics.include", "t.*")]);
     assert_eq!(pair.target().grow_to(3), ErrorCode::PolicyViolation);
     pair.target().set_topic_config("segment.ms", "7000");
     pair.target().delete_before(2);
@@ -171,7 +203,10 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
     assert!(pair.run("promote").notes.iter().any(|it| it.contains("group moved has read t further")));
     pair.source().commit_offset("reset", 3);
     pair.source().run_for(3_000);
-    assert_eq!(["ahead", "reset", "moved", "private"].map(|group| pair.target().group_offset(group, TOPIC)), [3, 0, 2, -1]);
+    assert_eq!(
+        ["ahead", "reset", "moved", "private"].map(|group| pair.target().group_offset(group, TOPIC)),
+        [3, 0, 2, -1]
+    );
 }
 
 #[test]
@@ -344,15 +379,23 @@ fn failback_saves_and_truncates_on_every_replica_and_rewinds_groups() {
         old.misformatted.extend([A, B, C]);
         old.stop(C);
         old.until(&request, |it| it.blockers.iter().any(|it| it.contains("2 records that the source lacks")));
-        assert_eq!(old.until_done(&MirrorRequest { truncate: true, ..request }).mirrors[0].topics[0].truncated_records, 2);
-        old.until(&action(BACK, "describe"), |it| it.mirrors[0].problems.iter().any(|it| it.contains("waits for broker 4")));
+        assert_eq!(
+            old.until_done(&MirrorRequest { truncate: true, ..request }).mirrors[0].topics[0].truncated_records,
+            2
+        );
+        old.until(&action(BACK, "describe"), |it| {
+            it.mirrors[0].problems.iter().any(|it| it.contains("waits for broker 4"))
+        });
         old.lose_power(A);
         [A, C].into_iter().for_each(|broker| old.restart(broker));
         old.until_copied(BACK, 5);
         old.until_done(&action(BACK, "promote"));
         assert_eq!(old.append(TOPIC, Some((7, 0)), "home"), Ok(6));
         old.wait_for("P11: the replicas differ", WAIT_MS, |world| world.unsettled(true).is_none());
-        assert_eq!((old.values(), old.group_offset("g", TOPIC)), (["a", "b", "c", "new", "home"].map(String::from).to_vec(), 3));
+        assert_eq!(
+            (old.values(), old.group_offset("g", TOPIC)),
+            (["a", "b", "c", "new", "home"].map(String::from).to_vec(), 3)
+        );
         let expected = bytes(&old.leader(TOPIC, 0), 0, 7);
         for broker in [A, B, C] {
             assert!(bytes(&old.replica(broker).unwrap(), 0, 7) == expected, "M1: broker {broker}");

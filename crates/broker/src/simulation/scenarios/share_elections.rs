@@ -67,8 +67,13 @@ fn write_state_as_kafka(world: &mut World, start_offset: i64) {
     let topic_id = world.machine(1).node().unwrap().cluster.image().topic_id(TOPIC).unwrap();
     let leader_epoch = world.registration().leader_epoch;
     let (delivery_state, delivery_count) = (shares::DeliveryState::Acknowledged.id(), 1);
-    let state_batches =
-        vec![write::StateBatche { first_offset: 1, last_offset: 3, delivery_state, delivery_count, ..Default::default() }];
+    let state_batches = vec![write::StateBatche {
+        first_offset: 1,
+        last_offset: 3,
+        delivery_state,
+        delivery_count,
+        ..Default::default()
+    }];
     let partitions =
         vec![write::Partition { state_epoch: -1, leader_epoch, start_offset, state_batches, ..Default::default() }];
     let topics = vec![write::Topic { topic_id, partitions, ..Default::default() }];

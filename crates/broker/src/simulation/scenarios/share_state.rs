@@ -235,7 +235,8 @@ fn late_deletion_leaves_newer_share_state() {
         let partitions = vec![Partition { partition, unknown_tags: OrderId(0, 0).to_tags() }];
         let topics = vec![Topic { topic_id, partitions, ..Default::default() }];
         let request = wire::DeleteShareGroupStateRequest { group_id: GROUP, topics, ..Default::default() };
-        let (_, broker) = it.coordinator(SHARE_GROUP_STATE, &ShareKey { group: GROUP, topic_id, partition }.to_string());
+        let (_, broker) =
+            it.coordinator(SHARE_GROUP_STATE, &ShareKey { group: GROUP, topic_id, partition }.to_string());
         assert_eq!(errors(&it.ask_broker(broker, 0, request)), [ErrorCode::FencedStateEpoch]);
     }
     assert_eq!(it.offsets(false), [(0, 0); 4]);

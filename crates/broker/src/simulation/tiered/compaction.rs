@@ -14,8 +14,12 @@ use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
 use crate::simulation::world::World;
 use crate::tasks;
 
-const COMPACTED: &[(&str, &str)] =
-    &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0"), ("delete.retention.ms", "1"), ("segment.ms", "1000")];
+const COMPACTED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("delete.retention.ms", "1"),
+    ("segment.ms", "1000"),
+];
 
 /// Writes for long enough that compaction removes everything that it may.
 fn churn(world: &mut World) {
@@ -30,14 +34,16 @@ fn churn(world: &mut World) {
 fn last_committed_values_survive_pauses_and_kills_of_the_cleaner() {
     for seed in 0..if types::test_size::is_short() { 1 } else { 6 } {
         let (mut world, mut auditor, random) = (start(&[A, B, C], COMPACTED), Auditor::default(), Random::seeded(seed));
-        let (below, mut model) = (|limit: u64| random.next_u64() % limit, BTreeMap::from([("churn".to_owned(), Some("churn".to_owned()))]));
+        let (below, mut model) =
+            (|limit: u64| random.next_u64() % limit, BTreeMap::from([("churn".to_owned(), Some("churn".to_owned()))]));
         world.bucket.set_faults(Faults::all());
         for step in 0..50 {
             // By then the replicas have compacted their disks, each in its own way.
             if step == 15 {
                 configure(&mut world, Some(TOPIC), TIERED);
             }
-            let (key, value, leader) = (format!("key-{}", below(8)), format!("value-{step}"), world.registration().leader);
+            let (key, value, leader) =
+                (format!("key-{}", below(8)), format!("value-{step}"), world.registration().leader);
             match below(12) {
                 0 => {
                     world.kill(leader);
@@ -66,7 +72,9 @@ fn last_committed_values_survive_pauses_and_kills_of_the_cleaner() {
         }
         world.bucket.set_faults(Faults::latency());
         churn(&mut world);
-        world.wait_for("replaced segments stay", WAIT_MS, |world| segment_objects(world).keys().filter(|it| it.ends_with("manifest")).count() == 1);
+        world.wait_for("replaced segments stay", WAIT_MS, |world| {
+            segment_objects(world).keys().filter(|it| it.ends_with("manifest")).count() == 1
+        });
         let mut found = committed(&mut world);
         found.sort();
         assert_eq!(found, model.into_iter().filter(|it| it.1.is_some()).collect::<Vec<_>>(), "seed {seed}");
@@ -86,7 +94,11 @@ fn tombstone_stays_while_an_older_segment_may_be_in_the_store() {
         let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
         let (id, events) = (world.replica(A).unwrap().remote_id(), [(segment.clone(), event)]);
         let node = world.executor.enter(world.machine(A).owner);
-        tasks::spawn(async move { while remote.record(&id, NO_EPOCH, &events).await.is_err() { tasks::sleep(tasks::millis(10)).await } });
+        tasks::spawn(async move {
+            while remote.record(&id, NO_EPOCH, &events).await.is_err() {
+                tasks::sleep(tasks::millis(10)).await
+            }
+        });
         drop(node);
         churn(&mut world);
         let values: Vec<_> = committed(&mut world).into_iter().filter(|it| it.0 == "key").map(|it| it.1).collect();

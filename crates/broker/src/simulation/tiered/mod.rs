@@ -25,7 +25,8 @@ use super::script::COMPACTED;
 use super::shape::Shape;
 use super::world::World;
 
-const TIERED: &[(&str, &str)] = &[("remote.storage.enable", "true"), ("local.retention.ms", "500"), ("segment.ms", "1000")];
+const TIERED: &[(&str, &str)] =
+    &[("remote.storage.enable", "true"), ("local.retention.ms", "500"), ("segment.ms", "1000")];
 
 fn with_store(mut shape: Shape) -> Shape {
     shape.settings.extend([
@@ -62,7 +63,10 @@ impl Auditor {
     fn check(&mut self, world: &World) {
         let (objects, mut complete) = (segment_objects(world), Vec::new());
         for (name, bytes) in &objects {
-            assert!(self.objects.entry(name.clone()).or_insert_with(|| bytes.clone()) == bytes, "T3: {name} has changed");
+            assert!(
+                self.objects.entry(name.clone()).or_insert_with(|| bytes.clone()) == bytes,
+                "T3: {name} has changed"
+            );
             let Some(path) = name.strip_suffix(MANIFEST_SUFFIX) else { continue };
             if [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| objects.contains_key(&format!("{path}{suffix}"))) {
                 let decode = || Manifest::decode(bytes).map(|it| (it.partition.key(), Arc::new(it.segment))).unwrap();
@@ -71,14 +75,19 @@ impl Auditor {
         }
         for node in world.nodes() {
             // The scripts delete records of `scrap`.
-            for replica in node.all_partitions().iter().filter(|it| it.log().is_tiered() && it.topic_name() != "scrap") {
+            for replica in node.all_partitions().iter().filter(|it| it.log().is_tiered() && it.topic_name() != "scrap")
+            {
                 assert_eq!(replica.log_start(), 0, "T4: the log start of {replica} on broker {}", node.id);
                 let Ok(epochs) = replica.log().epoch_starts() else { continue };
                 let history: Vec<_> = epochs.iter().map(|it| (it.epoch, it.start_offset)).collect();
                 let own = complete.iter().filter(|it| it.0 == replica.remote_key()).map(|it| it.1.clone());
                 let end = Chain::new(own, &history, 0..replica.log_end()).covered_from(0);
                 let check = if replica.is_leader() { "T1" } else { "T2" };
-                assert!(end >= replica.local_start(), "{check}: offset {end} of {replica} is neither on broker {} nor in the store", node.id);
+                assert!(
+                    end >= replica.local_start(),
+                    "{check}: offset {end} of {replica} is neither on broker {} nor in the store",
+                    node.id
+                );
             }
         }
     }
@@ -124,5 +133,6 @@ fn tiered_topics_keep_their_invariants_under_faults() {
 #[test]
 #[ignore = "takes minutes"]
 fn tiered_topics_keep_their_invariants_for_a_long_time() {
-    super::seeds_for_minutes().for_each(|seed| run(if seed % 4 == 0 { Shape::single(seed) } else { Shape::cluster(seed) }));
+    super::seeds_for_minutes()
+        .for_each(|seed| run(if seed % 4 == 0 { Shape::single(seed) } else { Shape::cluster(seed) }));
 }

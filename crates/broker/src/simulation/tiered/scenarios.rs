@@ -55,10 +55,18 @@ pub(super) fn transact(world: &mut World, producer: i64, write: Result<(&str, &s
     let (now_ms, mut builder) = (world.clock.now_ms(), BatchBuilder::new(0).producer(producer, 0, 0).transactional());
     match write {
         Ok((key, value)) => _ = builder.append(now_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]),
-        Err(committed) => builder = BatchBuilder::end_transaction(producer, 0, now_ms, EndTransactionMarker { committed, coordinator_epoch: 0 }),
+        Err(committed) => {
+            builder = BatchBuilder::end_transaction(
+                producer,
+                0,
+                now_ms,
+                EndTransactionMarker { committed, coordinator_epoch: 0 },
+            )
+        }
     }
     let leader = world.registration().leader;
-    let (origin, node) = (Origin::Coordinator { transaction_version: 1 }, world.executor.enter(world.machine(leader).owner));
+    let (origin, node) =
+        (Origin::Coordinator { transaction_version: 1 }, world.executor.enter(world.machine(leader).owner));
     world.replica(leader).unwrap().append_own(None, &builder.build().unwrap(), origin, None).unwrap();
     drop(node);
     world.run_for(50);
@@ -68,12 +76,16 @@ pub(super) fn transact(world: &mut World, producer: i64, write: Result<(&str, &s
 pub(super) fn committed(world: &mut World) -> Vec<(String, Option<String>)> {
     let mut client = world.client("reader");
     let found = world.complete(async move { reader::read_all(&mut client, &(TOPIC.to_owned(), 0), true).await });
-    found.into_iter().filter_map(|it| if let What::Record { key, value } = it.what { Some((key?, value)) } else { None }).collect()
+    found
+        .into_iter()
+        .filter_map(|it| if let What::Record { key, value } = it.what { Some((key?, value)) } else { None })
+        .collect()
 }
 
 /// Waits until no running replica has a record on its disk.
 pub(super) fn drain(world: &mut World) {
-    let is_drained = |world: &World| [A, B, C].iter().filter_map(|&it| world.replica(it)).all(|it| it.log().size() == 0);
+    let is_drained =
+        |world: &World| [A, B, C].iter().filter_map(|&it| world.replica(it)).all(|it| it.log().size() == 0);
     world.wait_for("segments stay on a disk", WAIT_MS, is_drained);
 }
 
@@ -98,14 +110,19 @@ fn fetch(world: &mut World, mut offset: Offset, end: Offset) -> (ErrorCode, usiz
     let (mut client, mut bytes) = (world.client("consumer"), 0);
     world.complete(async move {
         loop {
-            let partition = fetch_request::Partition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
-            let topics = vec![fetch_request::Topic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }];
+            let partition =
+                fetch_request::Partition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
+            let topics =
+                vec![fetch_request::Topic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }];
             let request = FetchRequest { max_wait_ms: 3_000, min_bytes: 1, topics, ..Default::default() };
             let Ok(response) = client.ask(11, &request).await else { continue };
             let partition = &response.responses[0].partitions[0];
             let records = partition.records.as_ref().and_then(|it| it.as_bytes()).cloned().unwrap_or_default();
             for batch in batch::Batches::new(&records).map(Result::unwrap) {
-                assert!(batch.crc_is_valid() && batch.base_offset() == offset, "T4: {batch:?} in place of offset {offset}");
+                assert!(
+                    batch.crc_is_valid() && batch.base_offset() == offset,
+                    "T4: {batch:?} in place of offset {offset}"
+                );
                 (offset, bytes) = (batch.next_offset(), bytes + batch.size());
             }
             if records.is_empty() || offset >= end {
@@ -118,14 +135,18 @@ fn fetch(world: &mut World, mut offset: Offset, end: Offset) -> (ErrorCode, usiz
 fn list(world: &mut World, timestamp: i64) -> Offset {
     let partitions = vec![list_offsets_request::Partition { timestamp, ..Default::default() }];
     let topics = vec![list_offsets_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
-    let (mut client, request) = (world.client("admin"), ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    let (mut client, request) =
+        (world.client("admin"), ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     let response = world.complete(async move { client.ask(11, &request).await }).unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
     response.topics[0].partitions[0].offset
 }
 
 fn delete_topic(world: &mut World, name: &str) {
-    let (mut client, request) = (world.client("admin"), DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 5_000, ..Default::default() });
+    let (mut client, request) = (
+        world.client("admin"),
+        DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 5_000, ..Default::default() },
+    );
     world.complete(async move { while client.ask(5, &request).await.is_err() {} });
 }
 
@@ -329,7 +350,13 @@ fn cluster_stops_writing_when_the_store_is_not_its_own() {
         delete_records(&mut world, 2);
         assert!(segment_objects(&world) == before && list(&mut world, -4) == 3, "T7");
         let problem = world.machine(A).node().unwrap().broker().remote.as_ref().unwrap().problem();
-        assert!(matches!((is_foreign, &problem), (true, Some(RemoteError::Foreign(_))) | (false, Some(RemoteError::WrongStore(_)))), "{problem:?}");
+        assert!(
+            matches!(
+                (is_foreign, &problem),
+                (true, Some(RemoteError::Foreign(_))) | (false, Some(RemoteError::WrongStore(_)))
+            ),
+            "{problem:?}"
+        );
     }
 }
 

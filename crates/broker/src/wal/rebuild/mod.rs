@@ -56,8 +56,15 @@ impl Rebuilds {
     pub(super) fn load(disk: &Disk, settings: &Settings) -> Rebuilds {
         let path = Path::new(settings.metadata_log_dir()).join(FILE);
         let parse = |line: &str| line.split_once(' ').and_then(|(id, number)| id.parse().ok().zip(number.parse().ok()));
-        let unfinished = String::from_utf8_lossy(&disk.read(&path).unwrap_or_default()).lines().filter_map(parse).collect();
-        Rebuilds { pending: Mutex::default(), changed: Notify::new(), unfinished: Mutex::new(unfinished), disk: disk.clone(), path }
+        let unfinished =
+            String::from_utf8_lossy(&disk.read(&path).unwrap_or_default()).lines().filter_map(parse).collect();
+        Rebuilds {
+            pending: Mutex::default(),
+            changed: Notify::new(),
+            unfinished: Mutex::new(unfinished),
+            disk: disk.clone(),
+            path,
+        }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -71,7 +78,9 @@ impl Rebuilds {
     /// Lets the replica lead, unless the metadata has changed its role since.
     fn finish(&self, elected: &Elected) {
         let (mut pending, key) = (self.pending.lock(), elected.partition.remote_key());
-        if pending.get(&key).is_some_and(|(it, _)| it.epoch == elected.epoch && Arc::ptr_eq(&it.partition, &elected.partition))
+        if pending
+            .get(&key)
+            .is_some_and(|(it, _)| it.epoch == elected.epoch && Arc::ptr_eq(&it.partition, &elected.partition))
             && let Some((_, lead)) = pending.remove(&key)
         {
             self.unfinished.lock().remove(&key);
@@ -88,11 +97,20 @@ impl Wal {
     }
 
     /// Calls `lead` now, or when the replica has recovered what the bucket holds.
-    pub(crate) fn lead_after_rebuild(&self, partition: &Arc<Partition>, registration: &Registration, image: &ClusterImage, lead: Lead) {
+    pub(crate) fn lead_after_rebuild(
+        &self,
+        partition: &Arc<Partition>,
+        registration: &Registration,
+        image: &ClusterImage,
+        lead: Lead,
+    ) {
         self.cancel_rebuild(partition);
         let (epoch, first_own_producer_id) = (registration.leader_epoch, first_own_producer_id(image));
-        let is_stored = partition.log().is_tiered() || first_own_producer_id > 0 && partition.topic_name() == CONSUMER_OFFSETS;
-        let is_lost = is_stored && !partition.is_confirmed() && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
+        let is_stored =
+            partition.log().is_tiered() || first_own_producer_id > 0 && partition.topic_name() == CONSUMER_OFFSETS;
+        let is_lost = is_stored
+            && !partition.is_confirmed()
+            && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
         // The only replica has fsynced what it acknowledged.
         let may_be_short = partition.log().is_tiered()
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering

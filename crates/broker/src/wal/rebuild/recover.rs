@@ -39,7 +39,8 @@ impl Wal {
     /// A replica that fails does not delay the others.
     pub(super) async fn recover_all(self: &Arc<Self>, pending: Vec<Elected>) -> Result<(), Failure> {
         let incarnation = self.incarnation(OWNER_LEASE).await?;
-        let (offsets, mut logs): (Vec<_>, Vec<_>) = pending.into_iter().partition(|it| it.partition.topic_name() == CONSUMER_OFFSETS);
+        let (offsets, mut logs): (Vec<_>, Vec<_>) =
+            pending.into_iter().partition(|it| it.partition.topic_name() == CONSUMER_OFFSETS);
         let mut results = Vec::new();
         for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
             let all: Vec<_> = some.iter().map(|it| self.recover_offsets(incarnation, it.clone())).collect();
@@ -55,7 +56,8 @@ impl Wal {
             let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
             self.record_unfinished(all.iter().map(|it| it.inventory.id.key()).collect()).await?;
             for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
-                let starts: Vec<_> = some.iter_mut().map(|it| async { it.failure = self.start_log(it).await.err() }).collect();
+                let starts: Vec<_> =
+                    some.iter_mut().map(|it| async { it.failure = self.start_log(it).await.err() }).collect();
                 tasks::join_all(starts).await;
             }
             while self.append_some(&mut all).await? {}
@@ -100,7 +102,9 @@ impl Wal {
                 let (state, partition) = (self.remote.start_state(&inventory.id, last).await?, partition.clone());
                 self.blocking(move || Ok(partition.start_from(epoch, &directory, log_start, &state)?)).await?;
             }
-            if partition.log_end() >= last.end && partition.epoch_before(last.end).map_err(AppendError::from)? == last_epoch {
+            if partition.log_end() >= last.end
+                && partition.epoch_before(last.end).map_err(AppendError::from)? == last_epoch
+            {
                 recovery.tiered_end = last.end;
             }
         } else if partition.log_end() < log_start && partition.log_start() == partition.log_end() {
@@ -114,7 +118,9 @@ impl Wal {
         let head = |index: usize, it: &Recovery| Some(Reverse((it.pieces.front()?.section.reference.object, index)));
         let mut heads: BinaryHeap<_> = all.iter().enumerate().filter_map(|(index, it)| head(index, it)).collect();
         let (mut chosen, mut left) = (Vec::new(), self.downloads.max_bytes());
-        while let Some(Reverse((_, index))) = heads.pop().filter(|_| left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD) {
+        while let Some(Reverse((_, index))) =
+            heads.pop().filter(|_| left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD)
+        {
             let Some(piece) = all[index].pieces.pop_front() else { continue };
             left = left.saturating_sub(piece.section.reference.length);
             chosen.push((index, piece));
@@ -134,8 +140,12 @@ impl Wal {
             let Elected { partition, epoch, .. } = recovery.elected.clone();
             let result = match body {
                 Ok(body) => {
-                    let (directory, records) = (self.directory_of(&partition)?, batches_in(&body, piece.offsets.clone()));
-                    self.blocking(move || Ok(partition.append_recovered(epoch, &directory, piece.offsets.start, &records)?)).await
+                    let (directory, records) =
+                        (self.directory_of(&partition)?, batches_in(&body, piece.offsets.clone()));
+                    self.blocking(move || {
+                        Ok(partition.append_recovered(epoch, &directory, piece.offsets.start, &records)?)
+                    })
+                    .await
                 }
                 // Another leader may have uploaded the same records.
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
@@ -159,7 +169,8 @@ impl Wal {
         recovery.failure.take().map_or(Ok(()), Err)?;
         let (elected, plan, wal) = (recovery.elected.clone(), &recovery.plan, self.clone());
         let (partition, mut gaps) = (&recovery.elected.partition, plan.gaps.clone());
-        let (local, expected) = (partition.local_start()..partition.log_end(), plan.committed.max(recovery.unreadable_end));
+        let (local, expected) =
+            (partition.local_start()..partition.log_end(), plan.committed.max(recovery.unreadable_end));
         gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
         gaps.extend((local.end < expected).then_some(local.end..expected));
         if !gaps.is_empty() {
@@ -219,7 +230,8 @@ impl Recovery {
         let (partition, plan) = (&self.elected.partition, &self.plan);
         let last = plan.pieces.iter().rfind(|it| it.offsets.start < plan.committed);
         let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(plan.committed)?);
-        let log_start = self.inventory.sections.iter().map(|it| it.log_start).fold(self.inventory.mark.log_start, Ord::max);
+        let log_start =
+            self.inventory.sections.iter().map(|it| it.log_start).fold(self.inventory.mark.log_start, Ord::max);
         let log_start = log_start.min(plan.offsets.start);
         Ok((log_start, if is_same_log { plan.committed } else { self.tiered_end.max(log_start) }))
     }

@@ -25,8 +25,10 @@ pub(super) fn tiered_topics(snapshot: &Snapshot) -> Option<Finding> {
 fn obstacle(configs: &[ConfigEntry]) -> Option<ConfigError> {
     let visible = configs.iter().filter(|entry| entry.name.starts_with("remote.log."));
     let mut pairs: BTreeMap<_, _> = visible.filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect();
-    let implications =
-        [("encryption.key.pair.id", "encryption.enabled", "true"), ("iceberg.catalog.class", "segment.format", "iceberg")];
+    let implications = [
+        ("encryption.key.pair.id", "encryption.enabled", "true"),
+        ("iceberg.catalog.class", "segment.format", "iceberg"),
+    ];
     for (present, key, value) in implications {
         let prefixes = configs.iter().filter_map(|entry| entry.name.strip_suffix(present));
         pairs.extend(prefixes.map(|prefix| (format!("{prefix}{key}"), value.to_owned())));

@@ -62,7 +62,10 @@ impl Path {
     /// The selected values. It is `None` if there are none because a field is missing.
     pub(super) fn select<'a>(&self, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
         if matches!(root, Value::String(_) | Value::Bytes(_)) && !self.steps.is_empty() {
-            return Err(Error::data(format!("a JSONPath needs fields, but got {}; check the converter", root.type_name())));
+            return Err(Error::data(format!(
+                "a JSONPath needs fields, but got {}; check the converter",
+                root.type_name()
+            )));
         }
         self.select_from(root, root)
     }

@@ -134,7 +134,8 @@ impl<'a> Parser<'a> {
 
     fn operand(&mut self) -> Option<Operand> {
         if self.eat("[") {
-            let items = if self.eat("]") { Vec::new() } else { self.list(",", Self::scalar).filter(|_| self.eat("]"))? };
+            let items =
+                if self.eat("]") { Vec::new() } else { self.list(",", Self::scalar).filter(|_| self.eat("]"))? };
             Some(Operand::Literal(Value::Array(items)))
         } else if self.rest.starts_with(['$', '@']) {
             self.path().map(Operand::Path)

@@ -9,9 +9,13 @@ use super::*;
 fn outbox(op: &str, payload: &str) -> Record {
     let names = ["id", "aggregatetype", "aggregateid", "payload"];
     let row = structure(names.map(|name| (name, optional(Type::String)))).with_optional(true).named("db.users.Value");
-    let parts = [("before", row.clone()), ("after", row), ("op", optional(Type::String)), ("ts_ms", optional(Type::Int64))];
+    let parts =
+        [("before", row.clone()), ("after", row), ("op", optional(Type::String)), ("ts_ms", optional(Type::Int64))];
     let after = json!({"id": "e1", "aggregatetype": "order", "aggregateid": "7", "payload": payload});
-    record(Some(structure(parts).named("db.users.Envelope")), &json!({"op": op, "after": after, "ts_ms": 5}).to_string())
+    record(
+        Some(structure(parts).named("db.users.Envelope")),
+        &json!({"op": op, "after": after, "ts_ms": 5}).to_string(),
+    )
 }
 
 #[test]
@@ -40,7 +44,9 @@ fn generate(random: &Random, kind: u64, depth: u32) -> serde_json::Value {
             let usual = any();
             (0..any() / 2).map(|_| generate(random, if any() == 0 { any() } else { usual }, depth - 1)).collect()
         }
-        5 | 6 if depth > 0 => (0..any() / 2).map(|_| (format!("f{}", any()), generate(random, any(), depth - 1))).collect(),
+        5 | 6 if depth > 0 => {
+            (0..any() / 2).map(|_| (format!("f{}", any()), generate(random, any(), depth - 1))).collect()
+        }
         _ => json!("é\""),
     }
 }
@@ -66,7 +72,12 @@ fn expanded_payload_keeps_its_values_or_the_task_warns() {
              table.json.payload.empty.array.behavior={arrays}"
         );
         let mut event = outbox("c", &payload.to_string());
-        Plugins::new(Vec::new()).reporting_to(&warnings).transform("t", &config(&spec)).unwrap().apply(&mut event).unwrap();
+        Plugins::new(Vec::new())
+            .reporting_to(&warnings)
+            .transform("t", &config(&spec))
+            .unwrap()
+            .apply(&mut event)
+            .unwrap();
         let is_same = without_nulls(text(&event.value).parse().unwrap()) == without_nulls(payload);
         assert_eq!(is_same, warnings.messages().is_empty(), "seed {seed}");
         expanded += usize::from(is_same);
@@ -99,7 +110,8 @@ fn filter(condition: &str, mut record: Record) -> Option<Option<bool>> {
 
 #[test]
 fn filter_evaluates_json_paths() {
-    let value = r#"{"id":9007199254740993,"n":1.5,"s":"it's é","z":null,"at":{"a b":true},"l":[{"x":1},{"x":2}],"t":["a"]}"#;
+    let value =
+        r#"{"id":9007199254740993,"n":1.5,"s":"it's é","z":null,"at":{"a b":true},"l":[{"x":1},{"x":2}],"t":["a"]}"#;
     let cases = [
         (r"$[?(@.s == 'it\'s é' && @.n > 1 && @.n <= 1.50)]", Some(true)),
         ("$[?(@.id == 9007199254740992)]", Some(false)),

@@ -20,7 +20,12 @@ const TABLES: &str = "CREATE TABLE signals (id text, type text, data text, n ser
     CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 60)";
 
 impl Fixture {
-    fn signal(&self, id: &'static str, action: &'static str, data: serde_json::Value) -> impl Future<Output = Result<()>> + use<> {
+    fn signal(
+        &self,
+        id: &'static str,
+        action: &'static str,
+        data: serde_json::Value,
+    ) -> impl Future<Output = Result<()>> + use<> {
         let config = Config::parse(&connector().description().keys, &self.config.iter().cloned().collect()).unwrap();
         let context = ConnectorContext::new("test", config, self.host.clone());
         async move { connector().signal(&context, id, &format!("{action}-snapshot"), &data).await }
@@ -153,7 +158,8 @@ async fn row_precedes_a_change_that_its_chunk_did_not_see() {
 
 #[tokio::test]
 async fn invalid_signal_is_reported_and_the_stream_continues() {
-    let keyless = "CREATE TABLE t2 AS SELECT g AS n, least(g, 5) AS same, nullif(g, 2) AS gap FROM generate_series(1, 6) g;
+    let keyless =
+        "CREATE TABLE t2 AS SELECT g AS n, least(g, 5) AS same, nullif(g, 2) AS gap FROM generate_series(1, 6) g;
         ALTER TABLE t2 REPLICA IDENTITY FULL; CREATE TABLE t3 (id int PRIMARY KEY);
         CREATE TABLE t4 (id int PRIMARY KEY, n numeric(5, 2)); INSERT INTO t4 VALUES (1, 'NaN')";
     let Some(mut fixture) = Fixture::new(&format!("{TABLES}; {keyless}"), &CONFIG).await else { return };

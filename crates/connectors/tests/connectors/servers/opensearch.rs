@@ -59,7 +59,8 @@ impl OpenSearch {
 
     /// The body of a request that must succeed.
     pub async fn call(&self, method: Method, path: &str, body: Value) -> Value {
-        let (status, body) = self.request(method, path, if body.is_null() { String::new() } else { body.to_string() }).await;
+        let (status, body) =
+            self.request(method, path, if body.is_null() { String::new() } else { body.to_string() }).await;
         assert!(status.is_success(), "{path}: {body}");
         body
     }

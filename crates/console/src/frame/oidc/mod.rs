@@ -71,7 +71,8 @@ async fn provider(visit: &Visit) -> Discovered {
 /// Sends the browser to the provider.
 pub(super) async fn start(visit: &Visit) -> Outcome {
     let provider = provider(visit).await?;
-    let ((challenge, verifier), nonce) = (PkceCodeChallenge::new_random_sha256(), CsrfToken::new_random().into_secret());
+    let ((challenge, verifier), nonce) =
+        (PkceCodeChallenge::new_random_sha256(), CsrfToken::new_random().into_secret());
     let (url, state) = provider
         .client
         .authorize_url(CsrfToken::new_random)
@@ -110,7 +111,9 @@ pub(super) async fn finish(visit: &Visit) -> Outcome {
 
 /// The page that the user wanted to see before the sign-on.
 pub(super) fn destination(visit: &Visit) -> String {
-    cookie(visit).filter(|_| visit.query("next").is_empty()).map_or_else(|| visit.query("next").to_owned(), |it| it.next)
+    cookie(visit)
+        .filter(|_| visit.query("next").is_empty())
+        .map_or_else(|| visit.query("next").to_owned(), |it| it.next)
 }
 
 fn cookie(visit: &Visit) -> Option<Pending> {
@@ -151,7 +154,11 @@ impl Renewal {
         loop {
             match self.attempt(client, clock).await {
                 Err(error) if error.status.is_server_error() => tokio::time::sleep(RETRY_INTERVAL).await,
-                result => return result.inspect_err(|error| tracing::info!(reason = ?error.message, "cannot renew a console session")).ok(),
+                result => {
+                    return result
+                        .inspect_err(|error| tracing::info!(reason = ?error.message, "cannot renew a console session"))
+                        .ok();
+                }
             }
         }
     }

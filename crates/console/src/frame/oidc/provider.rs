@@ -4,10 +4,13 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use oauth2::basic::{BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType};
+use oauth2::basic::{
+    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
+};
 use oauth2::{
-    AsyncHttpClient, AuthType, AuthUrl, ClientId, ClientSecret, EndpointNotSet, EndpointSet, ExtraTokenFields, HttpRequest,
-    HttpResponse, RedirectUrl, RequestTokenError, StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl,
+    AsyncHttpClient, AuthType, AuthUrl, ClientId, ClientSecret, EndpointNotSet, EndpointSet, ExtraTokenFields,
+    HttpRequest, HttpResponse, RedirectUrl, RequestTokenError, StandardRevocableToken, StandardTokenResponse,
+    TokenResponse, TokenUrl,
 };
 use security::jwt::{KeySet, SignedRules};
 use serde::{Deserialize, Serialize};
@@ -31,8 +34,16 @@ impl ExtraTokenFields for IdToken {}
 
 pub(super) type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
 type Client<Endpoint> = oauth2::Client<
-    BasicErrorResponse, Tokens, BasicTokenIntrospectionResponse, StandardRevocableToken, BasicRevocationErrorResponse,
-    Endpoint, EndpointNotSet, EndpointNotSet, EndpointNotSet, Endpoint,
+    BasicErrorResponse,
+    Tokens,
+    BasicTokenIntrospectionResponse,
+    StandardRevocableToken,
+    BasicRevocationErrorResponse,
+    Endpoint,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    Endpoint,
 >;
 
 pub(super) struct Provider {
@@ -44,7 +55,10 @@ pub(super) struct Provider {
 
 impl Provider {
     pub(super) async fn discover(settings: &Settings) -> Result<Provider, Error> {
-        let tls = settings.issuer.starts_with("https:").then(|| vltava_http::peer_tls(&settings.trust, http_client::system_roots));
+        let tls = settings
+            .issuer
+            .starts_with("https:")
+            .then(|| vltava_http::peer_tls(&settings.trust, http_client::system_roots));
         let tls = tls.transpose().map_err(|error| unusable(error.0))?;
         let http = http_client::Builder::new(tls).timeout(TIMEOUT).build().map_err(unusable)?;
         let url = format!("{}/.well-known/openid-configuration", settings.issuer.trim_end_matches('/'));
@@ -53,7 +67,10 @@ impl Provider {
             return Err(unusable(format!("its issuer is {}, which differs from oidc.issuer.url", metadata["issuer"])));
         }
         let endpoint = |name: &str| {
-            metadata[name].as_str().and_then(secure_url).ok_or_else(|| unusable(format!("its {name} is not an https URL")))
+            metadata[name]
+                .as_str()
+                .and_then(secure_url)
+                .ok_or_else(|| unusable(format!("its {name} is not an https URL")))
         };
         let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
         let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
@@ -71,7 +88,8 @@ impl Provider {
     /// Validates the ID token of a sign-on (OpenID Connect Core, section 3.1.3.7).
     pub(super) async fn check(&self, tokens: &Tokens, nonce: &str, now_ms: i64) -> Result<(), Error> {
         let token = tokens.extra_fields().id_token.as_deref().ok_or_else(|| unusable("it returned no ID token"))?;
-        let keys = KeySet::parse(&get(&self.http, self.keys_url.as_str()).await.map_err(unusable)?).map_err(unusable)?;
+        let keys =
+            KeySet::parse(&get(&self.http, self.keys_url.as_str()).await.map_err(unusable)?).map_err(unusable)?;
         let Settings { issuer, client_id, .. } = &self.settings;
         let rules = SignedRules {
             issuer: issuer.clone(),
@@ -80,7 +98,9 @@ impl Provider {
             subject_claim: "sub".to_owned(),
             scope_claim: "scope".to_owned(),
         };
-        rules.judge(token, &keys, now_ms).map_err(|error| Error::forbidden(format!("The ID token is invalid: {error}.")))?;
+        rules
+            .judge(token, &keys, now_ms)
+            .map_err(|error| Error::forbidden(format!("The ID token is invalid: {error}.")))?;
         let claims = login::claims(token).unwrap_or_default();
         match claims["nonce"] == nonce && claims.get("azp").is_none_or(|party| party == client_id) {
             true => Ok(()),
@@ -95,7 +115,9 @@ impl Provider {
             false => tokens.access_token().secret(),
         };
         let user = login::with_token(client, token, now_ms).ok_or_else(|| {
-            Error::forbidden("The token has expired or is not a JWT. For opaque access tokens, set vltava.console.oidc.token=id.")
+            Error::forbidden(
+                "The token has expired or is not a JWT. For opaque access tokens, set vltava.console.oidc.token=id.",
+            )
         })?;
         login::verify(user).await?.ok_or_else(|| {
             Error::forbidden("The cluster did not accept the token. Check the brokers' sasl.oauthbearer.expected.audience and issuer.")
@@ -128,7 +150,9 @@ async fn get(http: &reqwest::Client, url: &str) -> Result<Vec<u8>, http_client::
 
 pub(super) fn token_error(error: RequestTokenError<http_client::Error, BasicErrorResponse>) -> Error {
     match error {
-        RequestTokenError::ServerResponse(cause) => Error::forbidden(format!("The identity provider issued no token: {cause}.")),
+        RequestTokenError::ServerResponse(cause) => {
+            Error::forbidden(format!("The identity provider issued no token: {cause}."))
+        }
         RequestTokenError::Request(cause) => unusable(cause),
         other => unusable(other),
     }

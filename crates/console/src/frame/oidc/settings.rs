@@ -8,7 +8,8 @@ use vltava_http::{ConfigError, Properties};
 use super::CALLBACK;
 use crate::frame::config::{get, invalid};
 
-const KEYS: [&str; 6] = ["oidc.issuer.url", "oidc.client.id", "oidc.client.secret", "oidc.redirect.url", "oidc.scopes", "oidc.token"];
+const KEYS: [&str; 6] =
+    ["oidc.issuer.url", "oidc.client.id", "oidc.client.secret", "oidc.redirect.url", "oidc.scopes", "oidc.token"];
 
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -34,7 +35,8 @@ impl Settings {
         }
         let required = |key: &str| get(keys, key).ok_or_else(|| ConfigError(format!("single sign-on needs `{key}`")));
         let (issuer, redirect) = (required("oidc.issuer.url")?, required("oidc.redirect.url")?);
-        secure_url(issuer).ok_or_else(|| invalid("oidc.issuer.url", issuer, "an https URL, or an http URL on loopback"))?;
+        secure_url(issuer)
+            .ok_or_else(|| invalid("oidc.issuer.url", issuer, "an https URL, or an http URL on loopback"))?;
         let redirect = Url::parse(redirect).ok().filter(|url| url.path().ends_with(CALLBACK)).ok_or_else(|| {
             invalid("oidc.redirect.url", redirect, &format!("the console's public URL, followed by {CALLBACK}"))
         })?;

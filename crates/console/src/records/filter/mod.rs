@@ -122,7 +122,12 @@ impl Column {
     }
 
     /// The selected values with commas between them, until they exceed `max_bytes`. `None` if there are none.
-    pub(super) fn select(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2], max_bytes: usize) -> Option<Vec<u8>> {
+    pub(super) fn select(
+        &self,
+        record: &ConsumerRecord,
+        parts: [Option<&[u8]>; 2],
+        max_bytes: usize,
+    ) -> Option<Vec<u8>> {
         let all = RefCell::new(Vec::new());
         let add = |found: Option<&[u8]>| {
             all.borrow_mut().extend(b", ".iter().chain(found.unwrap_or(b"null")));
@@ -130,8 +135,12 @@ impl Column {
         };
         match &self.0 {
             Field::Part(part, path) if path.is_empty() => add(parts[*part]),
-            Field::Part(part, path) => json::any(parts[*part]?, path, &|found: Option<Cow<'_, [u8]>>| add(found.as_deref())),
-            Field::Header(name) => record.headers.iter().any(|it| it.key == name.as_bytes() && add(it.value.as_deref())),
+            Field::Part(part, path) => {
+                json::any(parts[*part]?, path, &|found: Option<Cow<'_, [u8]>>| add(found.as_deref()))
+            }
+            Field::Header(name) => {
+                record.headers.iter().any(|it| it.key == name.as_bytes() && add(it.value.as_deref()))
+            }
             _ => false,
         };
         all.into_inner().get(2..).map(<[u8]>::to_vec)

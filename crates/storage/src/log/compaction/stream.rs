@@ -70,7 +70,8 @@ impl StreamCleaner {
     pub fn map(&mut self, batches: &[u8]) -> Result<bool, StorageError> {
         let mut scratch = Scratch::default();
         for batch in Batches::stored(batches) {
-            self.is_full = self.is_full || !map_keys(batch?, self.dirty.start, &mut self.map, &mut self.mapped, &mut scratch)?;
+            self.is_full =
+                self.is_full || !map_keys(batch?, self.dirty.start, &mut self.map, &mut self.mapped, &mut scratch)?;
         }
         Ok(!self.is_full)
     }
@@ -84,7 +85,12 @@ impl StreamCleaner {
     }
 
     /// Returns what stays of the next batches. The batch that ends at `segment_end` stays at least as an empty one.
-    pub fn filter(&self, batches: &[u8], segment_end: Offset, position: &mut CleanerPosition) -> Result<Vec<u8>, StorageError> {
+    pub fn filter(
+        &self,
+        batches: &[u8],
+        segment_end: Offset,
+        position: &mut CleanerPosition,
+    ) -> Result<Vec<u8>, StorageError> {
         let rules = Rules {
             map: &self.map,
             producers: &self.producers,

@@ -71,7 +71,11 @@ fn power_cut_at_any_step_leaves_a_consistent_log() {
             bench.log().truncate_to(3 + 2 * (seed as i64 % 2)).unwrap();
             bench.log().sync().unwrap();
             disk.fail_after(operations, Fault::PowerCut);
-            let result = if seed % 2 == 0 { bench.log().start_from(0, &state) } else { bench.log().delete_local_before(4, 0).map(drop) };
+            let result = if seed % 2 == 0 {
+                bench.log().start_from(0, &state)
+            } else {
+                bench.log().delete_local_before(4, 0).map(drop)
+            };
             (bench.log, bench.directory) = (None, None);
             disk.clear_faults();
             disk.restore_power();

@@ -35,7 +35,9 @@ pub(super) fn list(
             ids.iter().filter(|id| exists(id).is_some()).for_each(|id| consider(id));
         }
         None if let Some(topic) = activity_tags::text(&request.unknown_tags, activity_tags::GROUPS_OF_TOPIC) => {
-            if node.cluster.image().topic(topic).is_some() && context.would_allow(Operation::Describe, Resource::topic(topic)) {
+            if node.cluster.image().topic(topic).is_some()
+                && context.would_allow(Operation::Describe, Resource::topic(topic))
+            {
                 coordinators.for_each_reader(&topic.into(), &mut consider);
             }
         }

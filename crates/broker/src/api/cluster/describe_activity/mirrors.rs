@@ -17,10 +17,15 @@ pub(super) fn is_requested(tags: &UnknownTags) -> bool {
 
 pub(super) async fn handle(context: &Context, tags: &UnknownTags) -> DescribeActivityResponse {
     let unknown_tags = if MirrorTask::is_in(tags) {
-        let failed = |it: Refusal| MirrorReport { error_code: it.code.code(), error_message: it.message, ..Default::default() };
+        let failed =
+            |it: Refusal| MirrorReport { error_code: it.code.code(), error_message: it.message, ..Default::default() };
         task(context, tags).await.unwrap_or_else(failed).to_tags()
     } else {
-        let failed = |it: Refusal| MirrorResponse { error_code: it.code.code(), error_message: it.message, ..Default::default() };
+        let failed = |it: Refusal| MirrorResponse {
+            error_code: it.code.code(),
+            error_message: it.message,
+            ..Default::default()
+        };
         request(context, tags).await.unwrap_or_else(failed).to_tags()
     };
     DescribeActivityResponse { unknown_tags, ..Default::default() }
@@ -31,7 +36,9 @@ fn decode<M: Tagged>(tags: &UnknownTags) -> Result<M, Refusal> {
 }
 
 async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Refusal> {
-    context.require_cluster_action().map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
+    context
+        .require_cluster_action()
+        .map_err(|code| Refusal::new(code, "the brokers' principal needs ClusterAction"))?;
     context.node.broker().mirrors.perform(&decode(tags)?).await
 }
 
@@ -39,7 +46,10 @@ async fn request(context: &Context, tags: &UnknownTags) -> Result<MirrorResponse
     let request: MirrorRequest = decode(tags)?;
     let operation = if request.action == "describe" { Operation::Describe } else { Operation::Alter };
     if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
-        return Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, format!("this needs {operation:?} on the cluster")));
+        return Err(Refusal::new(
+            ErrorCode::ClusterAuthorizationFailed,
+            format!("this needs {operation:?} on the cluster"),
+        ));
     }
     let mut response = context.node.broker().mirrors.handle(&request).await?;
     // A principal that may alter the cluster can grant itself any right, and must see all that a switch loses.
