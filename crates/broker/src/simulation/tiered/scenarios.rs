@@ -342,7 +342,7 @@ fn cluster_stops_writing_when_the_store_is_not_its_own() {
         match is_foreign {
             true => world.bucket.insert(Owner::NAME, Owner::new("another", 1).encode()),
             // What a mistyped URL looks like.
-            false => world.bucket.objects().keys().for_each(|name| _ = world.bucket.remove(name)),
+            false => world.bucket.objects().keys().for_each(|name| world.bucket.remove(name)),
         }
         let before = segment_objects(&world);
         world.run_for(1_100);
