@@ -19,7 +19,8 @@ def page(address: str) -> str:
 
 
 def check_runbook(folder: Path) -> Iterator[str]:
-    prepare, fail_over, go_back, promote, recover, protect = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.S)
+    blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    prepare, fail_over, go_back, promote, recover, protect = blocks
 
     def shell(block: str) -> str:
         return run(folder, "sh", "-ec", f'vltava() {{ "{VLTAVA}" "$@"; }}\n{block}')

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from brokers import Broker, Cluster, cluster
-from provider import AUDIENCE, ISSUER, Provider
+from provider import AUDIENCE, ISSUER, Provider  # type: ignore[import-not-found]
 from servers import VLTAVA, wait_for, write_properties
 
 from support import await_end, expect, expect_in, run, vltava
