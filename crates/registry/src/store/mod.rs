@@ -33,6 +33,7 @@ pub(crate) struct Store {
     pub(crate) instance: Instance,
     pub(crate) reader: Reader,
     admin: OnceLock<Admin>,
+    cluster_id: OnceLock<String>,
     peers: OnceLock<reqwest::Client>,
     /// Holds the producer while this registry is the writer. Writes wait here for their turn.
     producer: Mutex<Option<Producer>>,
@@ -52,6 +53,7 @@ impl Store {
             reader: Reader::start(config.clone()),
             config,
             admin: OnceLock::new(),
+            cluster_id: OnceLock::new(),
             peers,
             producer: Mutex::default(),
             blocking_tasks: Arc::new(Semaphore::new(MAX_BLOCKING_TASKS)),

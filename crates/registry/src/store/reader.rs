@@ -23,6 +23,8 @@ use crate::state::State;
 
 /// The header in which a new writer announces its [`Instance`].
 pub(super) const WRITER_HEADER: &str = "vltava.writer";
+/// The header with that writer's cluster id. A mirrored topic has the announcements of another cluster.
+pub(super) const CLUSTER_HEADER: &str = "vltava.cluster";
 /// The time for one request to the cluster, retries included, and for reading without progress.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the latest state before it uses the one in memory.
@@ -43,6 +45,7 @@ const MAX_DECODING: usize = 4;
 pub(crate) struct Snapshot {
     pub(crate) state: Arc<State>,
     pub(super) writer: Option<Instance>,
+    pub(super) writer_cluster: Option<Arc<str>>,
     pub(super) has_topic: bool,
     /// False until the reader has reached the end of the topic once.
     is_loaded: bool,
@@ -272,6 +275,8 @@ impl Task {
     fn apply(&mut self, record: &ConsumerRecord, decoded: Decoded) {
         if let Some(header) = record.headers.iter().find(|header| header.key == WRITER_HEADER) {
             self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());
+            let cluster = record.headers.iter().find(|header| header.key == CLUSTER_HEADER);
+            self.current.writer_cluster = cluster.and_then(|it| Some(String::from_utf8_lossy(it.value.as_ref()?).into()));
         }
         if let Err(error) = Arc::make_mut(&mut self.current.state).load(decoded, record.timestamp_ms) {
             tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");

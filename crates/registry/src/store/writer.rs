@@ -14,7 +14,7 @@ use serde_json::Value;
 use vltava_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError};
 use vltava_http::{Caller, HttpError};
 
-use super::reader::{REQUEST_TIMEOUT, Snapshot, WRITER_HEADER};
+use super::reader::{CLUSTER_HEADER, REQUEST_TIMEOUT, Snapshot, WRITER_HEADER};
 use super::{Store, store_failed, topic};
 use crate::decide::{self, Command, Decision};
 use crate::error::{Code, Result};
@@ -104,12 +104,15 @@ impl Store {
 
     async fn attempt(&self, caller: &Caller, command: &Arc<Command>) -> std::result::Result<Value, Failure> {
         // A command that fails or writes nothing needs neither the writer nor the topic.
-        let Snapshot { state, writer, .. } = self.reader.latest().await?;
+        let Snapshot { state, writer, writer_cluster, .. } = self.reader.latest().await?;
         let decision = self.decide(&state, command).await?;
         if decision.records.is_empty() {
             return Ok(decision.response);
         }
-        let other = writer.as_ref().filter(|writer| **writer != self.instance);
+        // Earlier versions announce no cluster. Taking over from them is safe wherever they run.
+        let own_cluster = self.own_cluster().await?;
+        let is_local = writer_cluster.map_or(!self.config.is_writer_eligible, |id| *id == *own_cluster);
+        let other = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
         let forwarding_error = match other {
             Some(other) => match self.forward(other, caller, command).await {
                 Ok(outcome) => return Ok(outcome?),
@@ -134,6 +137,18 @@ impl Store {
             tracing::info!(topic = self.config.topic, reason, "became the Schema Registry's writer");
         }
         self.write_here(&mut producer, command, Some((state, decision))).await
+    }
+
+    /// The cluster's id. It is empty if the brokers do not have DescribeCluster.
+    async fn own_cluster(&self) -> Result<&str> {
+        if let Some(id) = self.cluster_id.get() {
+            return Ok(id);
+        }
+        let id = match self.admin()?.describe_cluster(false).await {
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => String::new(),
+            described => described.map_err(store_failed)?.cluster_id,
+        };
+        Ok(self.cluster_id.get_or_init(|| id).as_str())
     }
 
     async fn decide(&self, state: &Arc<State>, command: &Arc<Command>) -> Result<Decision> {
@@ -186,7 +201,9 @@ impl Store {
         let producer = Producer::new(config).map_err(store_failed)?;
         producer.init_transactions().await?;
         let (announcement, instance) = ([Record::new(Key::Noop, Change::Tombstone)], to_json(&self.instance));
-        let snapshot = self.commit(&producer, &announcement, &[(WRITER_HEADER, Some(&instance))]).await?;
+        let cluster = self.own_cluster().await?.as_bytes();
+        let headers = [(WRITER_HEADER, Some(&instance[..])), (CLUSTER_HEADER, Some(cluster))];
+        let snapshot = self.commit(&producer, &announcement, &headers).await?;
         let repairs = self.compute(move || Ok(decide::repairs(&snapshot.state))).await?;
         if !repairs.is_empty() {
             self.commit(&producer, &repairs, &[]).await?;
