@@ -37,8 +37,6 @@ pub struct Piece {
 pub struct Plan {
     /// From the log start offset to the log end offset.
     pub offsets: Range<Offset>,
-    /// Offsets before the first segment that no leader has reported as deleted. They have expired since, or are lost.
-    pub unaccounted: Range<Offset>,
     /// The index of the segment that `pieces` follow.
     pub last_segment: Option<usize>,
     /// The rest of the log, in order.
@@ -73,27 +71,23 @@ pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
         None => {
             let first = sections.iter().filter(|it| it.next > log_start).map(|it| it.first).min();
             let start = first.filter(|first| *first <= committed).unwrap_or(committed).max(log_start);
-            gaps.extend((log_start < start).then_some(log_start..start));
             (start, (start, NO_EPOCH))
         }
     };
+    // A new leader's log start offset can be behind what its predecessor has deleted.
+    let deleted = sections.iter().map(|it| it.log_start).fold(mark.log_start, Ord::max);
+    if deleted < start {
+        gaps.insert(0, deleted..start);
+    }
     let pieces = continuation(sections, tail);
     let end = pieces.last().map_or(tail.0, |it| it.offsets.end);
-    gaps.extend((end < committed).then_some(end..committed));
+    let uploaded = sections.iter().filter(|it| it.leader_epoch == epoch).map(|it| it.next).fold(committed, Ord::max);
+    gaps.extend((end < committed).then_some(end..uploaded));
     let highest_epoch = segments.iter().map(|it| it.last_epoch).fold(epoch, Ord::max);
-    let unaccounted = if last_segment.is_some() { log_start..start } else { 0..0 };
-    Plan {
-        offsets: start..end,
-        unaccounted,
-        last_segment,
-        pieces,
-        committed: committed.clamp(tail.0, end),
-        gaps,
-        highest_epoch,
-    }
+    Plan { offsets: start..end, last_segment, pieces, committed: committed.clamp(tail.0, end), gaps, highest_epoch }
 }
 
-/// Where the segments up to `last` start. Retention may have deleted the oldest ones since `log_start` was reported.
+/// Where the segments up to `last` start.
 fn tiered_start(segments: &[Span], last: &Span, log_start: Offset, gaps: &mut Vec<Range<Offset>>) -> Offset {
     let mut ranges: Vec<_> = segments.iter().map(|it| &it.offsets).filter(|it| it.start < last.offsets.end).collect();
     ranges.sort_by_key(|it| it.start);

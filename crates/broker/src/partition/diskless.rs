@@ -11,7 +11,7 @@ use std::time::Duration;
 use config::DirectMode;
 use parking_lot::{Mutex, RwLock};
 use tiering::wal::{Reference, Referral, Section};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use types::{LeaderEpoch, NO_OFFSET, Offset, canary};
 
 use super::{AppendError, Partition, Precedence};
@@ -42,6 +42,9 @@ pub(crate) struct Uploads {
     pub(crate) auto_uses_bucket: AtomicBool,
     /// A partition has become diskless, and the metadata backup must say so.
     pub(crate) needs_backup: Notify,
+    pub(crate) log_start_moved: Notify,
+    /// At most one for each partition.
+    pub(crate) awaiting_marks: Mutex<Vec<oneshot::Sender<()>>>,
     /// Written while an object's sections are released, so that one response refers to all of them.
     pub(crate) releasing: RwLock<()>,
 }
@@ -195,6 +198,15 @@ impl Partition {
         self.with_diskless(|state| Some(!state.is_backed_up)) == Some(true)
     }
 
+    /// Returns when the bucket has this leader's log start offset. A restore can then tell expiry from loss.
+    pub(crate) async fn log_start_backed_up(&self) {
+        let (uploads, (sender, stored)) = (&self.context.activity.uploads, oneshot::channel());
+        uploads.awaiting_marks.lock().push(sender);
+        uploads.log_start_moved.notify_one();
+        // An error means that the broker is stopping.
+        let _ = stored.await;
+    }
+
     pub(crate) fn note_backed_up(&self) {
         self.with_diskless(|state| Some(std::mem::replace(&mut state.is_backed_up, true)));
         self.resume_uploads();
@@ -274,6 +286,13 @@ impl Partition {
             let led = state.led.as_ref().filter(|_| state.is_backed_up)?;
             Some((led.run.clone(), led.cursor.max(self.local_start()), led.awaits_tiering))
         })
+    }
+
+    /// Makes a run that has uploaded nothing start at an earlier segment.
+    pub(crate) fn rewind_upload(&self, run: &Run, base: Offset) {
+        self.with_diskless(|state| {
+            state.led_in(run).map(|led| (led.cursor, led.uploaded, led.awaits_tiering) = (base, base, base))
+        });
     }
 
     /// The records below `next` were read. Returns false if the run has ended, because they may then be of another log.

@@ -99,6 +99,7 @@ impl Partition {
         }
         self.log.delete_records_before(before).map_err(|error| error.code())?;
         self.replica_fetches.mark();
+        self.context.activity.uploads.log_start_moved.notify_one();
         Ok(self.log.log_start_offset())
     }
 

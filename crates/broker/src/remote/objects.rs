@@ -88,10 +88,15 @@ impl Remote {
     /// Reads an object, which gets this content if it does not exist.
     async fn read_or_claim(&self, name: &str, content: bytes::Bytes) -> Result<bytes::Bytes, RemoteError> {
         match self.store.get(name, Owner::MAX_BYTES).await {
+            // The store was emptied or unmounted, with the backup and the WAL objects that this process relies on.
+            Err(error) if error.is_not_found() && self.is_descendant.load(Ordering::Relaxed) => {
+                let error = RemoteError::WrongStore(name.to_owned());
+                self.note_problem(&error);
+                return Err(error);
+            }
             Err(error) if error.is_not_found() => self.check_has_segments().await?,
             read => return Ok(read?),
         }
-        self.is_descendant.store(false, Ordering::Relaxed);
         match self.store.create(name, content).await {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
             _ => Ok(self.store.get(name, Owner::MAX_BYTES).await?),

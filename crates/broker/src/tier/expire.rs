@@ -39,6 +39,8 @@ impl Leader<'_> {
         if garbage.is_empty() {
             return Ok(false);
         }
+        self.partition.log_start_backed_up().await;
+        self.check()?;
         self.remote.delete_segments(&self.id, self.epoch, garbage).await.map(|()| true)
     }
 
@@ -49,6 +51,7 @@ impl Leader<'_> {
             self.check()?;
             self.remote.blocking(move || log.delete_records_before(offset)).await?;
             self.partition.announce_log_start();
+            self.remote.logs.partitions.activity().uploads.log_start_moved.notify_one();
             tracing::info!(partition = %self.partition, log_start = offset, "moved the log start offset past deleted remote records");
         }
         Ok(())

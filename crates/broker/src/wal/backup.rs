@@ -89,8 +89,21 @@ impl Wal {
     pub(super) async fn keep_offsets_backed_up(self: Arc<Self>) {
         loop {
             tasks::sleep(self.interval("vltava.backup.offsets.interval.ms")).await;
-            self.succeeded(self.back_up_marks().await);
             self.succeeded(self.back_up_offsets().await);
+        }
+    }
+
+    /// Writes the marks periodically, and soon after a log start offset has moved.
+    pub(super) async fn keep_marks_backed_up(self: Arc<Self>) {
+        let (uploads, interval) = (self.uploads(), self.interval("vltava.backup.offsets.interval.ms"));
+        loop {
+            tasks::timeout(interval, uploads.log_start_moved.notified()).await;
+            let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
+            while !self.succeeded(self.back_up_marks().await) {
+                tasks::sleep(4 * RETRY_BACKOFF).await;
+            }
+            waiting.into_iter().for_each(|it| _ = it.send(()));
+            tasks::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -130,7 +143,7 @@ impl Wal {
         let mut uploaded = self.backed_up.marks.lock().await;
         let name = format!("{}/{}-{}", objects::MARKS, self.incarnation(Duration::MAX).await?, self.logs.node);
         if uploaded.is_none() {
-            *uploaded = Some(objects::read_marks(&self.store, &name).await?);
+            *uploaded = Some(objects::read_marks(&self.store, &name).await?.unwrap_or_default());
         }
         let (mut marks, image) = (uploaded.clone().unwrap_or_default(), self.logs.cluster.announced().1);
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {

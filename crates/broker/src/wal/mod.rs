@@ -113,6 +113,7 @@ impl Wal {
         uploader::start(self);
         self.background.spawn(self.clone().keep_metadata_backed_up());
         self.background.spawn(self.clone().keep_offsets_backed_up());
+        self.background.spawn(self.clone().keep_marks_backed_up());
         self.background.spawn(self.clone().keep_sweeping());
         self.background.spawn(self.clone().keep_rebuilding());
     }

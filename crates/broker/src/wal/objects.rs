@@ -145,19 +145,21 @@ pub(super) async fn read_directories(store: &Store, objects: &[(ObjectId, u64)])
     tasks::join_all(reads).await
 }
 
-pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Marks, StoreError> {
-    Ok(if_readable(read(store, name, MAX_BACKUP_BYTES, |it| decode_marks(it)).await)?.unwrap_or_default())
+pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Option<Marks>, StoreError> {
+    if_readable(read(store, name, MAX_BACKUP_BYTES, |it| decode_marks(it)).await)
 }
 
-/// The latest marks among those of all brokers.
-pub(super) async fn read_all_marks(store: &Store) -> Result<Marks, StoreError> {
-    let mut all = Marks::new();
+/// The latest marks among those of all brokers, and the names of the corrupt objects.
+pub(super) async fn read_all_marks(store: &Store) -> Result<(Marks, Vec<String>), StoreError> {
+    let (mut all, mut unreadable) = (Marks::new(), Vec::new());
     for object in retried(|| store.list(MARKS)).await? {
-        for (key, mark) in read_marks(store, &object.name).await? {
+        let marks = read_marks(store, &object.name).await?;
+        unreadable.extend(marks.is_none().then_some(object.name));
+        for (key, mark) in marks.unwrap_or_default() {
             all.entry(key).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
         }
     }
-    Ok(all)
+    Ok((all, unreadable))
 }
 
 /// The first batch of a partition of `__consumer_offsets`. It is one batch, so that a crash leaves all offsets or none.

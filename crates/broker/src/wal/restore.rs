@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use config::{Settings, TopicOptions};
+use config::Settings;
 use groups::GroupRecord;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
-use metadata::{ClusterImage, ConfigResource};
+use metadata::ClusterImage;
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
@@ -25,7 +25,6 @@ use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskle
 use crate::fetchers::Downloads;
 use crate::format::{Format, FormatError, directories};
 use crate::kraft::checkpoint::Checkpoint;
-use crate::live_config::set_for;
 use crate::remote::CATALOG_TOPIC;
 use crate::tasks;
 
@@ -259,24 +258,21 @@ impl Restore {
     }
 }
 
-fn has_retention(image: &ClusterImage, topic: &str) -> bool {
-    let defaults = set_for(image, &ConfigResource::cluster());
-    let options =
-        TopicOptions::resolve(&set_for(image, &ConfigResource::topic(topic)), |key| defaults.get(key).cloned());
-    options.cleanup_policy.delete && options.retention_ms.max(options.retention_bytes) >= 0
-}
-
 fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
     let replicas =
         records.iter().filter_map(|it| if let MetadataRecord::Partition(it) = it { Some(&it.replicas) } else { None });
     replicas.flatten().copied().collect()
 }
 
+/// Without a readable object, the owner is an unknown cluster of the latest incarnation.
 async fn read_owner(store: &Store) -> Result<Owner, RestoreError> {
-    match objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |it| Owner::decode(it)).await {
-        Err(error) if error.is_not_found() => Err(RestoreError::NoBackup(store.url().to_owned())),
-        result => Ok(result?),
+    let read = objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |it| Owner::decode(it)).await;
+    if let Some(owner) = objects::if_readable(read)? {
+        return Ok(owner);
     }
+    let directories = store.list_directories("vltava").await?;
+    let latest = directories.iter().filter_map(|it| it.strip_prefix("vltava/")?.parse::<u64>().ok()).max();
+    latest.map(|it| Owner::new("", it)).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))
 }
 
 impl Backup {
@@ -347,10 +343,7 @@ impl Backup {
             self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
             for inventory in found.partitions {
-                let (mut plan, id) = (inventory.plan(), inventory.id);
-                if !plan.unaccounted.is_empty() && !has_retention(&self.image, &id.topic) {
-                    plan.gaps.insert(0, plan.unaccounted.clone());
-                }
+                let (plan, id) = (inventory.plan(), inventory.id);
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
                 report.partitions.push(RestoredPartition {

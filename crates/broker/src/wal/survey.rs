@@ -25,18 +25,11 @@ pub(super) struct Inventory {
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) sections: Vec<Section>,
     pub(super) mark: Mark,
-    /// The lowest start offset of the segments that lack one of their objects.
-    first_incomplete: Option<Offset>,
 }
 
 impl Inventory {
     pub(super) fn plan(&self) -> Plan {
-        let mut plan =
-            rebuild::plan(&self.segments.iter().map(|it| span(it)).collect::<Vec<_>>(), &self.sections, self.mark);
-        if !plan.unaccounted.is_empty() && self.first_incomplete.is_some_and(|start| start < plan.unaccounted.end) {
-            plan.gaps.insert(0, std::mem::take(&mut plan.unaccounted));
-        }
-        plan
+        rebuild::plan(&self.segments.iter().map(|it| span(it)).collect::<Vec<_>>(), &self.sections, self.mark)
     }
 }
 
@@ -94,7 +87,7 @@ pub(super) async fn survey(
     let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
     let (mut survey, mut count) = (Survey::default(), 0);
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
-    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store).await?, false);
+    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store).await?.0, false);
     let is_untiered =
         |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
     for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
@@ -125,49 +118,63 @@ pub(super) async fn survey(
             wanted = others;
         }
     }
-    let marks = objects::read_all_marks(store).await?;
-    for some in wanted.chunks(MAX_REQUESTS_IN_FLIGHT) {
-        let reads: Vec<_> = some.iter().map(|id| read_segments(store, id)).collect();
-        let results = tasks::join_all(reads).await;
-        for (id, result) in some.iter().zip(results) {
-            let ((inventory, unreadable), key) = (result?, id.key());
-            let (sections, mark) =
-                (sections.remove(&key).unwrap_or_default(), marks.get(&key).copied().unwrap_or_default());
-            survey.partitions.push(Inventory { sections, mark, ..inventory });
-            survey.unreadable.extend(unreadable);
+    let (marks, corrupt) = objects::read_all_marks(store).await?;
+    survey.unreadable.extend(corrupt);
+    survey.partitions.extend(wanted.iter().map(|id| Inventory {
+        id: id.clone(),
+        segments: Vec::new(),
+        sections: sections.remove(&id.key()).unwrap_or_default(),
+        mark: marks.get(&id.key()).copied().unwrap_or_default(),
+    }));
+    for some in survey.partitions.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
+        let reads: Vec<_> = some.iter_mut().map(|it| read_segments(store, it)).collect();
+        for corrupt in tasks::join_all(reads).await {
+            survey.unreadable.extend(corrupt?);
         }
     }
     Ok(survey)
 }
 
-/// The segments that have all three objects, and the names of corrupt manifests.
-async fn read_segments(store: &Store, id: &PartitionId) -> Result<(Inventory, Vec<String>), StoreError> {
-    let (directory, mut segments, mut unreadable) = (id.directory(), Vec::new(), Vec::new());
+/// Adds the segments that have all three objects. Returns the names of corrupt objects.
+async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
+    let (directory, mut corrupt) = (inventory.id.directory(), Vec::new());
     let listed = objects::retried(|| store.list(&directory)).await?;
-    let is_complete = |name: &&str| {
-        let stem = name.rsplit_once('.').map_or(*name, |it| it.0);
-        let names = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].map(|suffix| format!("{stem}{suffix}"));
-        names.iter().all(|name| listed.binary_search_by(|it| it.name.cmp(name)).is_ok())
-    };
-    let (mut manifests, incomplete): (Vec<&str>, Vec<&str>) =
-        listed.iter().map(|it| it.name.as_str()).partition(is_complete);
-    manifests.retain(|it| it.ends_with(MANIFEST_SUFFIX));
-    let first_incomplete = incomplete.iter().find_map(|name| name.rsplit('/').next()?.split('-').next()?.parse().ok());
-    for some in manifests.chunks(MAX_MANIFESTS_IN_FLIGHT) {
-        let reads: Vec<_> =
-            some.iter().map(|name| objects::read(store, name, MAX_MANIFEST_BYTES, |it| Manifest::decode(it))).collect();
+    let size = |name: String| listed.binary_search_by(|it| it.name.cmp(&name)).ok().map(|index| listed[index].size);
+    let mut paths: Vec<&str> = listed.iter().filter_map(|it| it.name.strip_suffix(MANIFEST_SUFFIX)).collect();
+    paths.retain(|path| [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| size(format!("{path}{suffix}")).is_some()));
+    for some in paths.chunks(MAX_MANIFESTS_IN_FLIGHT) {
+        let reads: Vec<_> = some.iter().map(|path| read_manifest(store, path)).collect();
         let results = tasks::join_all(reads).await;
-        for (name, result) in some.iter().zip(results) {
+        for (path, result) in some.iter().zip(results) {
+            let log = format!("{path}{LOG_SUFFIX}");
+            let expected = |it: &Manifest| it.chunks.stored(it.chunks.count().saturating_sub(1)).end;
             match result {
-                Ok(manifest) => segments.push(Arc::new(manifest.segment)),
+                Ok(manifest) if size(log.clone()) < Some(expected(&manifest)) => corrupt.push(log),
+                Ok(manifest) => inventory.segments.push(Arc::new(manifest.segment)),
                 Err(error) if error.is_not_found() => {}
-                Err(error) if error.kind() == ErrorKind::Corrupt => unreadable.push((*name).to_owned()),
+                Err(error) if error.kind() == ErrorKind::Corrupt => corrupt.push(format!("{path}{MANIFEST_SUFFIX}")),
                 Err(error) => return Err(error),
             }
         }
     }
-    Ok((
-        Inventory { id: id.clone(), segments, sections: Vec::new(), mark: Mark::default(), first_incomplete },
-        unreadable,
-    ))
+    // The log starts with the epochs and producers in the last segment's indexes.
+    while let Some(last) = inventory.plan().last_segment {
+        let path = inventory.segments[last].path(&inventory.id);
+        if objects::if_readable(objects::retried(|| check_indexes(store, &path)).await)?.is_some() {
+            break;
+        }
+        corrupt.push(format!("{path}{INDEXES_SUFFIX}"));
+        inventory.segments.remove(last);
+    }
+    Ok(corrupt)
+}
+
+async fn read_manifest(store: &Store, path: &str) -> Result<Manifest, StoreError> {
+    objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |it| Manifest::decode(it)).await
+}
+
+async fn check_indexes(store: &Store, path: &str) -> Result<(), StoreError> {
+    let manifest = read_manifest(store, path).await?;
+    let indexes = store.get(&format!("{path}{INDEXES_SUFFIX}"), tiering::MAX_INDEXES_BYTES).await?;
+    manifest.sections(&indexes).map(drop).map_err(|error| StoreError::new(ErrorKind::Corrupt, error.to_string()))
 }

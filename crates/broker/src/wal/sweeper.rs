@@ -61,7 +61,7 @@ impl Wal {
             return Ok(0);
         }
         // A rebuild writes its `keep` object before its first mark.
-        let (marks, kept) = (objects::read_all_marks(store).await?, objects::list_kept(store).await?);
+        let (marks, kept) = (objects::read_all_marks(store).await?.0, objects::list_kept(store).await?);
         let is_needed = |id: &ObjectId, it: &Needed| {
             let is_dropped =
                 (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key);

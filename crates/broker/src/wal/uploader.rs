@@ -152,6 +152,14 @@ impl Uploader {
         if partition.log().closed_end() < awaits_tiering {
             partition.log().roll()?;
         }
+        // Tiering cannot pass an open transaction, so its segment is uploaded here.
+        if first == awaits_tiering
+            && let Some(open) = partition.producers().iter().filter_map(|it| it.transaction_start).min()
+            && let Some(segment) = partition.log().segment_range(open).filter(|it| it.start < first)
+        {
+            first = segment.start.max(partition.local_start());
+            partition.rewind_upload(&run, first);
+        }
         let (now, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         while first < end && *left > 0 && parts.len() < MAX_SECTIONS {
             let read = read_section(partition, first, *left as u32);

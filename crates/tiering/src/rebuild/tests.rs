@@ -82,5 +82,5 @@ fn missing_objects_are_gaps_only_below_a_known_high_watermark() {
     let sections = |committed| [6..7, 8..9].map(|offsets| section(&(vec![0; 9], committed), 0, offsets));
     let found = |committed| plan(&segments, &sections(committed), Mark::default());
     assert_eq!((found(7).offsets, found(7).gaps.len()), (0..7, 1));
-    assert_eq!(found(8).gaps, [2..4, 7..8]);
+    assert_eq!(found(8).gaps, [2..4, 7..9]);
 }

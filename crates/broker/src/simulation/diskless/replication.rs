@@ -126,6 +126,7 @@ fn follower_without_the_store_or_its_objects_gets_the_records_from_the_leader() 
     world.restart(C);
     world.settle();
     world.kill(A);
+    world.run_for(3_000);
     assert_eq!(world.values(), ["first", "unreachable", "corrupt", "deleted"], "W4");
 }
 
@@ -133,7 +134,7 @@ fn follower_without_the_store_or_its_objects_gets_the_records_from_the_leader() 
 fn outage_stops_only_mode_never_and_keeps_the_isr() {
     let mut world = diskless(DISKLESS);
     world.bucket.set_available(false);
-    let waiting = world.begin(world.send(A, "waits"));
+    world.begin(world.send(A, "waits"));
     let mut client = world.client("classic");
     let slowest = world.complete(async move {
         admin::create(&mut client, "classic", 3, &[]).await;
@@ -149,9 +150,9 @@ fn outage_stops_only_mode_never_and_keeps_the_isr() {
     assert!(slowest < 500, "W5: {slowest} ms");
     world.run_for(31_000);
     assert_eq!(world.complete(world.send(A, "rejected")), Some(ErrorCode::NotEnoughReplicas));
-    assert_eq!((*waiting.lock(), world.registration().isr.len()), (None, 3));
+    assert_eq!((world.replica(A).unwrap().high_watermark(), world.registration().isr.len()), (1, 3));
     world.alter_topic(TOPIC, &[("vltava.diskless.direct", "auto")]);
-    assert_eq!(world.finish(&waiting), Some(ErrorCode::None));
+    world.wait_for("the backlog is not committed", 1_000, |it| it.replica(A).unwrap().high_watermark() == 2);
     world.write(A, "direct");
     world.kill(A);
     world.await_leadership(B);

@@ -71,6 +71,17 @@ fn first_acknowledged_record_of_a_new_topic_is_restored() {
 }
 
 #[test]
+fn bucket_without_its_owner_stops_the_cluster_and_can_be_restored() {
+    let mut world = diskless(DISKLESS);
+    world.bucket.remove(tiering::Owner::NAME);
+    world.run_for(5_000);
+    world.begin(world.send(A, "unacknowledged"));
+    world.run_for(2_000);
+    assert_eq!(world.replica(A).unwrap().high_watermark(), 1);
+    assert_eq!(world.restored().values()[0], "first");
+}
+
+#[test]
 fn restored_cluster_is_restored_again_onto_one_node() {
     let mut world = diskless(DISKLESS);
     world.roll(A);
@@ -116,7 +127,7 @@ fn missing_or_corrupt_object_ends_the_log_and_the_later_ones_are_kept() {
             world.bucket.insert(&names[1], bytes.into());
         }
         let (report, format) = world.prepare_restore(restore_as("second")).unwrap();
-        assert!(format.is_none() && report.partitions[0].gaps.first() == Some(&(1..2)), "{report:?}");
+        assert!(format.is_none() && report.partitions[0].gaps.first() == Some(&(1..3)), "{report:?}");
         world.run_for(5_000);
         world.write(A, "the old cluster still owns the bucket");
         let mut restored = world.restored_as(&world.shape, "second", true);
@@ -129,8 +140,8 @@ fn missing_or_corrupt_object_ends_the_log_and_the_later_ones_are_kept() {
 }
 
 #[test]
-fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
-    let mut world = diskless(&[("diskless.enable", "true"), ("retention.ms", "-1")]);
+fn missing_or_corrupt_segments_and_backups_are_a_loss_and_deleted_records_are_not() {
+    let mut world = diskless(DISKLESS);
     for value in ["second", "third"] {
         world.roll(A);
         world.write(A, value);
@@ -146,7 +157,15 @@ fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
     }
     assert!(is_loss(&mut world));
     before.iter().for_each(|(name, bytes)| world.bucket.insert(name, bytes.clone()));
-    assert!(!is_loss(&mut world));
+    for (name, bytes) in before.iter().filter(|it| it.0.contains("/0/00000000000000000001-") || it.0.contains("/marks/")) {
+        world.bucket.insert(name, bytes.slice(1..));
+        assert!(is_loss(&mut world), "{name}");
+        world.bucket.insert(name, bytes.clone());
+    }
+    world.replica(A).unwrap().delete_records(1).unwrap();
+    world.run_for(1_000);
+    let report = world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0;
+    assert!(!report.has_loss() && report.partitions[0].offsets == (1..3), "{report:?}");
     let mut client = world.client("admin");
     world.complete(async move {
         admin::create(&mut client, "newer", 1, DISKLESS).await;
@@ -161,8 +180,13 @@ fn missing_first_segment_or_metadata_snapshot_is_a_loss() {
 
 #[test]
 fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
-    let mut world = diskless(DISKLESS);
+    // The open transaction keeps the classic records from being tiered.
+    let mut world = diskless(&[]);
+    (0..2).for_each(|_| world.write(A, &"x".repeat(600_000)));
     for (id, committed) in [("open", false), ("committed", true)] {
+        if committed {
+            world.alter_topic(TOPIC, DISKLESS);
+        }
         let mut client = world.client(id);
         world.complete(async move {
             admin::find_coordinator(&mut client, 1).await;
@@ -189,7 +213,7 @@ fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
         });
     }
     let found = world.restored().committed_records(TOPIC, 0);
-    assert_eq!(found.iter().map(|it| it.offset).collect::<Vec<_>>(), [0, 2]);
+    assert_eq!(found.iter().map(|it| it.offset).collect::<Vec<_>>(), [0, 1, 2, 4]);
 }
 
 #[test]
