@@ -59,6 +59,8 @@ pub(crate) struct Tier {
     pub(crate) changed: Notify,
     /// The last chain, with the catalog's version and the log's truncation count for which it holds.
     pub(crate) chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
+    /// A local offset whose remote segment is missing or corrupt.
+    pub(crate) unreadable: Mutex<Option<Offset>>,
     /// The leader has returned OFFSET_MOVED_TO_TIERED_STORAGE.
     pub(crate) moved: Notify,
     /// Where this follower can continue: the leader epoch, the leader's log start offset, and the state.

@@ -42,6 +42,8 @@ impl Remote {
 
     /// Keeps the catalog current.
     pub(crate) async fn read_catalog(self: Arc<Self>) {
+        // The local replicas are opened only after the registration.
+        self.logs.cluster.wait_for(|_| self.logs.directories.are_claimed()).await;
         loop {
             let known = leaders(&self.logs.cluster.image());
             self.catalog

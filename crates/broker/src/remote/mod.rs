@@ -34,6 +34,9 @@ use crate::quotas::Throttles;
 use crate::tasks::Group;
 use crate::topic_client::TopicClient;
 
+/// The segments whose objects are checked at once. Each check downloads the indexes.
+const MAX_CHECKS: usize = 8;
+
 /// Why work on remote segments has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum RemoteError {
@@ -114,6 +117,7 @@ pub(crate) struct Remote {
     owner: tokio::sync::Mutex<Option<(Instant, Result<Owner, RemoteError>)>>,
     /// Set once the store's lineage has admitted this cluster.
     is_descendant: std::sync::atomic::AtomicBool,
+    checks: tokio::sync::Semaphore,
     cache: cache::Cache,
     fetches: fetch::Fetches,
 }
@@ -134,6 +138,7 @@ impl Remote {
             config: logs.settings.store(),
             owner: Default::default(),
             is_descendant: false.into(),
+            checks: tokio::sync::Semaphore::new(MAX_CHECKS),
             cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
             fetches: fetch::Fetches::new(cache_bytes / 6),
             store,

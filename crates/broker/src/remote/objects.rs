@@ -123,9 +123,9 @@ impl Remote {
     pub(crate) async fn check_stored(&self, partition: &PartitionId, segment: &Segment) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;
         let checked = async {
-            let chunks = download(|| self.read_manifest(&path)).await?.chunks;
+            let _permit = self.checks.acquire().await;
+            let chunks = download(|| self.read_indexes(&path, segment)).await?.0.chunks;
             let (log, expected) = (format!("{path}{LOG_SUFFIX}"), chunks.stored(chunks.count().saturating_sub(1)).end);
-            self.store.size(&format!("{path}{INDEXES_SUFFIX}")).await?;
             if self.store.size(&log).await? < expected {
                 Err(RemoteError::corrupt(&log, "it is too short"))
             } else {

@@ -2,6 +2,7 @@
 //! because the copy will be the only one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use storage::{AbortedList, Gaps, LocalSegment, Tiering, Verified};
 use tiering::{Chain, Segment, State, epochs_within};
@@ -9,6 +10,10 @@ use types::{Offset, Uuid};
 
 use super::leader::{Draft, Leader, READ_BYTES};
 use crate::remote::RemoteError;
+use crate::tasks;
+
+/// Limits the uploads to a store that keeps losing them.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
@@ -19,13 +24,15 @@ impl Leader<'_> {
         }
         let (chain, local_start) = (self.chain()?, self.partition.local_start());
         let tiered_end = chain.covered_from(local_start);
-        if tiered_end >= log.closed_end() {
+        let unreadable = self.take_unreadable(&chain);
+        if unreadable.is_none() && tiered_end >= log.closed_end() {
             return Ok(false);
         }
         // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
         // replica's segments could have values whose tombstones this log has lost, so they are replaced.
         let next =
             if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
+        let next = unreadable.unwrap_or(next);
         let Some(local) = self.remote.blocking(move || log.local_segment(next)).await? else { return Ok(false) };
         let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
         let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
@@ -40,10 +47,23 @@ impl Leader<'_> {
         let copied = self.upload_local(&draft).await;
         self.remote.stats.copies.count(&copied);
         match copied {
+            Ok(()) if unreadable.is_some() => {}
             Ok(()) => self.copied_end = draft.segment.end,
             Err(_) => self.failed_copy = Some(draft),
         }
         copied.map(|()| true)
+    }
+
+    /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
+    fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
+        let offset = self.partition.tier().unreadable.lock().take()?;
+        if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end() {
+            return None;
+        }
+        self.next_repair = tasks::now() + REPAIR_INTERVAL;
+        tracing::warn!(partition = %self.partition, offset,
+            "a remote segment is missing or corrupt; copying it again. Check the bucket's lifecycle rules");
+        Some(offset)
     }
 
     fn can_repeat(&self, draft: &Draft, local: &LocalSegment) -> bool {

@@ -32,6 +32,7 @@ pub(super) struct Leader<'m> {
     /// The end of the last segment that this leader has copied.
     pub(super) copied_end: Offset,
     pub(super) next_gap_search: Instant,
+    pub(super) next_repair: Instant,
     pub(super) next_compaction: Instant,
 }
 
@@ -65,6 +66,7 @@ impl<'m> Leader<'m> {
             failed_copy: None,
             copied_end: 0,
             next_gap_search: now,
+            next_repair: now,
             next_compaction: now,
         }
     }

@@ -31,7 +31,10 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     }
     remote.owner().await?;
     for piece in chain.within(start..end) {
-        remote.check_stored(&partition.remote_id(), &piece.segment).await?;
+        let checked = remote.check_stored(&partition.remote_id(), &piece.segment).await;
+        let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
+        *partition.tier().unreadable.lock() = is_unreadable.then_some(piece.start.max(start));
+        checked?;
     }
     let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
     let delete = move || {

@@ -134,7 +134,9 @@ impl Log {
         let mut slot = self.epochs.write();
         let EpochsOnDemand::Loaded { epochs, changed, unsynced } = &mut *slot else { return Ok(()) };
         if *changed {
-            self.home.write(names::EPOCHS, &epochs.encode(), durably)?;
+            // Recovery cannot rebuild the epochs of remote records from the batches.
+            let durably = durably || self.log_start_offset() < self.local_start_offset();
+            runtime::Disk::block_in_place(|| self.home.write(names::EPOCHS, &epochs.encode(), durably))?;
             (*changed, *unsynced) = (false, !durably);
         } else if durably && *unsynced {
             self.home.sync_file(names::EPOCHS)?;

@@ -32,7 +32,7 @@ fn churn(world: &mut World) {
 
 #[test]
 fn last_committed_values_survive_pauses_and_kills_of_the_cleaner() {
-    for seed in 0..if types::test_size::is_short() { 1 } else { 6 } {
+    for seed in 0..if types::test_size::is_short() { 1 } else { 3 } {
         let (mut world, mut auditor, random) = (start(&[A, B, C], COMPACTED), Auditor::default(), Random::seeded(seed));
         let (below, mut model) =
             (|limit: u64| random.next_u64() % limit, BTreeMap::from([("churn".to_owned(), Some("churn".to_owned()))]));

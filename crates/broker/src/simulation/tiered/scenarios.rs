@@ -186,8 +186,8 @@ fn local_segments_stay_until_their_copy_has_finished() {
 fn outage_deletes_nothing_and_does_not_stop_a_new_replica() {
     let mut world = tiered(&[A, B]);
     world.bucket.set_available(false);
-    configure(&mut world, Some(TOPIC), &[("retention.ms", "2000")]);
     write_segments(&mut world, &["d", "e"]);
+    configure(&mut world, Some(TOPIC), &[("retention.ms", "2000")]);
     world.run_for(20_000);
     world.machine(A).maintain();
     assert_eq!(fetch(&mut world, 0, 5), (ErrorCode::KafkaStorageError, 0), "T4");
@@ -287,11 +287,12 @@ fn topic_that_is_deleted_without_its_leader_leaves_no_objects() {
     let mut world = tiered(&[A]);
     world.stop(A);
     delete_topic(&mut world, TOPIC);
+    world.wait_for("the objects stay", WAIT_MS, |world| segment_objects(world).is_empty());
+    world.restart(A);
     let mut client = world.client("admin");
     world.complete(async move { admin::create(&mut client, TOPIC, 1, TIERED).await });
     write_segments(&mut world, &["new"]);
     drain(&mut world);
-    world.wait_for("the old topic's objects stay", WAIT_MS, |world| segment_objects(world).len() == 3);
     assert_eq!(world.values(), ["new"]);
 }
 
@@ -305,17 +306,19 @@ fn lost_catalog_is_rebuilt_from_the_store() {
 
 #[test]
 fn empty_leader_continues_after_the_remote_segments() {
-    let mut world = tiered(&[A]);
-    world.lose_disk(A);
-    world.invariants.forget_records(TOPIC, 0);
-    world.restart(A);
+    let mut world = start(&[A, B], TIERED);
+    world.stop(B);
+    write_segments(&mut world, &["a", "b", "c"]);
+    drain(&mut world);
+    world.stop(A);
+    world.restart(B);
     world.force_elections();
     write_segments(&mut world, &["d"]);
     assert_eq!(world.values(), ["a", "b", "c", "d"], "T6");
 }
 
 #[test]
-fn unclean_leader_keeps_its_records_when_a_segment_straddles_its_log_end() {
+fn unclean_leader_takes_over_a_segment_that_straddles_its_log_end() {
     let mut world = start(&[A, B], &[("remote.storage.enable", "true")]);
     put(&mut world, "key", Some("common"));
     world.stop(B);
@@ -329,7 +332,7 @@ fn unclean_leader_keeps_its_records_when_a_segment_straddles_its_log_end() {
     write_segments(&mut world, &["new"]);
     drain(&mut world);
     let values = world.values();
-    assert!(values == ["common", "new"] || values == ["common", "only on A", "new"], "{values:?}");
+    assert_eq!(values, ["common", "only on A", "new"]);
     world.restart(A);
     world.reassign(&[A]);
     assert_eq!(world.values(), values);
@@ -444,4 +447,17 @@ fn empty_cluster_with_the_same_id_leaves_the_store_alone() {
     assert!(world.bucket.objects() == old, "T7");
     let mut problems = world.nodes().filter_map(|node| node.broker.as_ref()?.remote.as_ref()?.problem());
     assert!(matches!(problems.next(), Some(RemoteError::Reformatted)));
+}
+
+#[test]
+fn segment_whose_objects_are_lost_is_copied_again_before_it_leaves_the_disk() {
+    let mut world = start(&[A, B], &[("remote.storage.enable", "true"), ("segment.ms", "1000")]);
+    write_segments(&mut world, &["a", "b", "c"]);
+    let names: Vec<String> = segment_objects(&world).into_keys().collect();
+    // The indexes of the first segment, and the batches of the second.
+    world.bucket.insert(&names[0], Bytes::new());
+    world.bucket.remove(&names[4]);
+    configure(&mut world, Some(TOPIC), TIERED);
+    drain(&mut world);
+    assert_eq!(world.values(), ["a", "b", "c"]);
 }

@@ -88,3 +88,19 @@ fn power_cut_at_any_step_leaves_a_consistent_log() {
         }
     }
 }
+
+#[test]
+fn epochs_of_remote_records_survive_a_power_cut_after_an_election() {
+    for seed in 0..20 {
+        let disk = SimulatedDisk::new(seed);
+        let mut bench = filled(disk.disk());
+        drop(bench.log().delete_local_before(3, 0).unwrap());
+        bench.log().append(Append::from_client(from_producer(5, 0, 0, 1, false), 5)).unwrap();
+        bench.log().roll().unwrap();
+        bench.log().sync().unwrap();
+        (bench.log, bench.directory) = (None, None);
+        disk.restore_power();
+        reopen(&mut bench);
+        check(bench.log());
+    }
+}
