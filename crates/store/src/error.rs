@@ -125,7 +125,7 @@ pub(crate) fn explain(
             "the cloud provided no credentials; give this machine a role, or set vltava.store.access.key.id and \
              vltava.store.secret.access.key",
         ),
-        _ if status == Some(416) || text.contains("but object was only") => (ErrorKind::Corrupt, RESTORE_OBJECT),
+        _ if status == Some(416) || cause.contains("but object was only") => (ErrorKind::Corrupt, RESTORE_OBJECT),
         (_, object_store::Error::AlreadyExists { .. }) if status != Some(409) => (ErrorKind::AlreadyExists, ""),
         // A 404 without a code may come from a proxy, so it does not prove that an object is missing.
         (_, object_store::Error::NotFound { .. })
