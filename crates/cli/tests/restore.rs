@@ -79,7 +79,7 @@ async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
     let addresses = nodes.each_ref().map(BrokerProcess::address);
     let at = format!("-b {}", addresses[0]);
     vltava(&format!(
-        "topics create logs {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config internal.segment.bytes=1500"
+        "topics create logs {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config retention.ms=-1 --config internal.segment.bytes=1500"
     ));
     let acknowledged = Acknowledged::default();
     let producers: Vec<_> =
