@@ -10,10 +10,11 @@ import tempfile
 from pathlib import Path
 
 import protocol
-from history import SETTINGS, History, step
 from members import Member, vltava
 from nodes import LOGS, Kind, Tools, eventually, expect
 from nodes import SETTINGS as NODE_SETTINGS
+
+from history import SETTINGS, History, step
 
 PLUG_IN = f"""\
 listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import protocol
 from clients import Writer, expect_records
-from emulators import SECRET, Emulator
-from history import SETTINGS, History, step
 from members import vltava
 from nodes import CLUSTER_ID, LOGS, VLTAVA, Kind, Node, eventually, expect
+
+from emulators import SECRET, Emulator
+from history import SETTINGS, History, step
 
 NODE = """\
 process.roles=broker,controller

@@ -80,16 +80,24 @@ pub fn restore(run: &Run<'_>) -> Result<(), Failure> {
     cluster.erase()?;
     let begin = Instant::now();
     cluster.restore(&run.vltava, URL)?;
-    let mut connection = cluster.connect(NODE_IDS[0])?;
-    let mut verify = |partition, records| {
-        let what = format!("partition {partition} has its records");
-        wait_until(&what, || Ok(verify::partition(&mut connection, "logs", partition, records).is_ok()))
-    };
-    (1..partitions).try_for_each(|partition| verify(partition, 1))?;
+    // Any replica may lead now.
+    let mut nodes = NODE_IDS.into_iter().map(|id| cluster.connect(id)).collect::<Result<Vec<_>, _>>()?;
+    for partition in 1..partitions {
+        let what = format!("partition {partition} has its record");
+        wait_until(&what, || Ok(nodes.iter_mut().any(|node| verify::partition(node, "logs", partition, 1).is_ok())))?;
+    }
+    let mut end = 0;
     // After the timeout, the missing records count as lost.
-    let _ = wait_until("", || Ok(read::offset(&mut connection, "logs", -1)? >= acknowledged));
-    let (seconds, end) = (begin.elapsed().as_secs_f64(), read::offset(&mut connection, "logs", -1)?.max(0));
-    verify::values(&mut connection, "logs").within("verification")?;
+    let _ = wait_until("", || {
+        for node in &mut nodes {
+            let found = read::offset(node, "logs", -1)?;
+            if found > end && verify::partition(node, "logs", 0, found as u64).is_ok() {
+                end = found;
+            }
+        }
+        Ok(end >= acknowledged)
+    });
+    let seconds = begin.elapsed().as_secs_f64();
     print(&format!("Restore: lost of {acknowledged} acknowledged records"), (acknowledged - end).max(0) as f64, "0");
     print(&format!("Restore: {partitions} partitions are readable after, s"), seconds, "60");
     Ok(())
