@@ -156,7 +156,7 @@ impl<'a> Printer<'a> {
 
     fn items(&mut self, length: Option<u64>, is_map: bool) -> Parsed {
         self.put(if is_map { "{" } else { "[" })?;
-        let mut count = 0;
+        let (mut count, mut keys) = (0, Vec::new());
         while length.map_or_else(|| !self.take_break(), |length| count < length) {
             self.put(if count > 0 { "," } else { "" })?;
             if is_map {
@@ -166,10 +166,15 @@ impl<'a> Printer<'a> {
                     let key = self.out.split_off(start);
                     self.text(&key)?;
                 }
+                keys.push(start..self.out.len());
                 self.put(":")?;
             }
             self.value()?;
             count += 1;
+        }
+        keys.sort_unstable_by(|a, b| self.out[a.clone()].cmp(&self.out[b.clone()]));
+        if keys.windows(2).any(|pair| self.out[pair[0].clone()] == self.out[pair[1].clone()]) {
+            return Err("two keys of a map would be the same in JSON");
         }
         self.put(if is_map { "}" } else { "]" })
     }
@@ -236,6 +241,12 @@ mod tests {
             accepted += printed.len();
         }
         assert!(accepted > 3000);
+    }
+
+    #[test]
+    fn keys_that_collide_in_json_are_rejected() {
+        let is_printed = |key| print(Syntax::MessagePack, &[0x82, 1, 0, 0xa1, key, 0], 99, &mut Vec::new()).is_ok();
+        assert!(is_printed(b'2') && !is_printed(b'1'));
     }
 
     #[test]

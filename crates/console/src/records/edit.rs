@@ -63,6 +63,11 @@ async fn with_schema(context: &Context, bytes: &[u8], part: &str, form: &mut For
     let (encoded, mut losses) = Losses::of(|| payload.codec.encode_json(&json, &mut again));
     // Compaction and partitioners compare the bytes of keys.
     encoded.ok().filter(|()| losses.next().is_none() && (part != "key" || again == payload.bytes))?;
+    if again != payload.bytes {
+        context.missing(
+            "The exact bytes of the value: the form encodes the same fields differently. \"Send again\" keeps them.",
+        );
+    }
     form.set(&format!("{part}_schema_id"), number);
     form.set(&format!("{part}_message"), payload.codec.message().map_or("", |message| message.full_name()));
     Some(if row::can_indent(&json) { formats::text::indent_json(&json) } else { json })

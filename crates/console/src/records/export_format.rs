@@ -103,16 +103,19 @@ fn csv_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String
             Some((_, Ok(text))) => (text.into(), if let Some(Ok(_)) = part.outcome { "decoded" } else { "text" }),
             Some((bytes, Err(_))) => (STANDARD.encode(bytes).into(), "base64"),
         };
-        line += &format!(",{},{encoding}", csv_cell(&text));
+        line += &format!(",{},{encoding}{}", csv_cell(&text), if is_formula(&text) { "-escaped" } else { "" });
     }
     line + &format!(",{},{}\r\n", csv_cell(&json_headers(record).to_string()), mark.unwrap_or_default())
 }
 
 /// A quoted cell. Text that a spreadsheet would take for a formula gets an apostrophe in front.
 fn csv_cell(text: &str) -> String {
-    let is_number = text.parse::<f64>().is_ok_and(f64::is_finite);
-    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    format!("\"{}{}\"", if is_formula && !is_number { "'" } else { "" }, text.replace('"', "\"\""))
+    format!("\"{}{}\"", if is_formula(text) { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
+fn is_formula(text: &str) -> bool {
+    (text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']))
+        && !text.parse::<f64>().is_ok_and(f64::is_finite)
 }
 
 #[cfg(test)]

@@ -110,9 +110,9 @@ fn matches(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
 }
 
-/// `card_number` and `cardNumber` are the same field, as in Protobuf. Its extensions have brackets.
+/// `card_number` and `cardNumber` are the same field, as in Protobuf.
 fn normalized(name: &str) -> impl Iterator<Item = char> {
-    name.chars().filter(|it| !matches!(it, '_' | '-' | '[' | ']')).flat_map(char::to_lowercase)
+    name.chars().filter(|it| !matches!(it, '_' | '-')).flat_map(char::to_lowercase)
 }
 
 impl Mask {
@@ -155,7 +155,7 @@ impl Mask {
             *part = masked;
         }
         for header in &mut record.headers {
-            if self.headers.iter().any(|name| header.key.eq_ignore_ascii_case(name.as_bytes())) {
+            if self.headers.iter().any(|name| normalized(&String::from_utf8_lossy(&header.key)).eq(normalized(name))) {
                 (header.value, has_changed) = (Some(MASK.into()), true);
             }
         }
@@ -192,6 +192,8 @@ fn is_container(text: &str) -> bool {
 fn find(text: &str, paths: &[&[String]], is_embedded: bool) -> Option<Vec<Range<usize>>> {
     let mut search = Search { scanner: Scanner::new(text, Syntax::Strict, MAX_DEPTH), is_embedded, found: Vec::new() };
     search.value(paths, false)?;
+    search.found.sort_by_key(|range| range.start);
+    search.found.dedup();
     search.scanner.finish().ok().map(|()| search.found)
 }
 
@@ -212,7 +214,7 @@ impl Search<'_> {
             b'[' => return self.items(b']', paths, is_opaque),
             b'"' => {
                 let text = self.scanner.string().ok()?;
-                let has_fields = text.trim_start().starts_with(['{', '[', '"']) && text.contains('{');
+                let has_fields = text.contains('{') && text.contains('"');
                 is_opaque
                     || has_fields
                         && (self.is_embedded || find(&text, paths, true).is_none_or(|found| !found.is_empty()))
@@ -225,7 +227,7 @@ impl Search<'_> {
 
     fn items(&mut self, close: u8, paths: &[&[String]], is_opaque: bool) -> Option<()> {
         let mut has_more = self.scanner.open(close).ok()?;
-        let mut is_any = false;
+        let (mut is_any, mut packed) = (false, None);
         while has_more {
             if close == b']' {
                 self.value(paths, is_opaque)?;
@@ -234,21 +236,26 @@ impl Search<'_> {
                 let rest = Vec::from_iter(paths.iter().map(|path| below(path, &name)));
                 // Protobuf's `Any` of an unknown type, and the branches of an Avro union.
                 is_any |= normalized(&name).eq("typeurl".chars());
-                let is_packed = (is_any && name == "value") || (is_opaque && matches!(&*name, "string" | "bytes"));
+                if name == "value" && self.scanner.peek() == Some(b'"') {
+                    let start = self.scanner.position();
+                    packed = Some(start..start + self.scanner.clone().skip().ok()?.len());
+                }
+                let is_packed = is_opaque && matches!(&*name, "string" | "bytes");
                 self.value(&rest, is_packed || rest.iter().zip(paths).any(|(rest, path)| rest.len() < path.len()))?;
             }
             has_more = self.scanner.more(close).ok()?;
         }
+        self.found.extend(packed.filter(|_| is_any));
         Some(())
     }
 }
 
-/// The steps that are left inside a member. A flattened name such as `card.number` takes several.
+/// The steps that are left inside a member. A flattened name such as `card[0].number` or `card_number` takes
+/// several.
 fn below<'a>(path: &'a [String], name: &str) -> &'a [String] {
-    name.split('.').fold(path, |path, piece| match path {
-        _ if UNNAMED.contains(&piece) => &[],
-        [step, rest @ ..] if normalized(piece).eq(step.chars()) => rest,
-        _ => path,
+    name.split(['.', '[', ']']).fold(path, |path, piece| {
+        let spells = |count: &usize| normalized(piece).eq(path[..*count].iter().flat_map(|step| step.chars()));
+        &path[if UNNAMED.contains(&piece) { path.len() } else { (1..=path.len()).find(spells).unwrap_or(0) }..]
     })
 }
 
@@ -287,14 +294,21 @@ mod tests {
     #[test]
     fn no_generated_wrapping_or_truncation_reveals_a_field() {
         let [_, paths] = rules(("principals", "")).unwrap().mask("pay", None).unwrap().paths;
-        for json in [r#"{"card":["4711"]}"#, r#"{"card":{"bytes":"4711"}}"#, r#"{"a":{"type_url":"t","value":"4711"}}"#]
-        {
+        for json in [
+            r#"{"card[0][pin_code]":"4711"}"#,
+            r#"{"card_pin_code":"4711"}"#,
+            r#"{"value":"4711","typeUrl":"t"}"#,
+            r#"{"card":["4711"]}"#,
+            r#"{"card":{"bytes":"4711"}}"#,
+            r#"{"a":{"type_url":"t","value":"4711"}}"#,
+        ] {
             assert_eq!(mask_json(json.as_bytes(), &paths).unwrap(), json.replace("4711", MASK));
         }
         let random = runtime::Random::seeded(8);
         let pick = |count: usize| random.next_u64() as usize % count;
         let wrap = |json: String| {
-            (0..pick(4)).fold(json, |json, _| match pick(4) {
+            (0..pick(4)).fold(json, |json, _| match pick(5) {
+                3 => serde_json::Value::from(format!("body={json}")).to_string(),
                 0 => format!("[1, {json} ,{json}]"),
                 1 => format!(r#"{{"a": {json}, "a": {json}}}"#),
                 2 => format!(r#"{{"shop.Union":{json}}}"#),

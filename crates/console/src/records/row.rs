@@ -59,7 +59,13 @@ impl Row {
         row.key.unfold(parts[0].unwrap_or_default());
         row.value.unfold(parts[1].unwrap_or_default());
         let cells = view.columns.iter().map(|(_, column)| column.select(record, parts, Detail::CELL.max_text_bytes));
-        row.columns = cells.map(|cell| Shown::new(cell.as_deref(), &Decoded::default(), Detail::CELL)).collect();
+        row.columns = cells
+            .map(|cell| Shown {
+                number: None,
+                is_json: false,
+                ..Shown::new(cell.as_deref(), &Decoded::default(), Detail::CELL)
+            })
+            .collect();
         row
     }
 

@@ -63,6 +63,11 @@ async fn chosen_decoders_apply_to_lists_searches_and_exports() {
     let page = browser.json("/records/t?value_as=msgpack&offset=6&columns=value.a[*],header.absent").await;
     assert_eq!([0, 1].map(|column| page["rows"][0]["columns"][column]["text"].clone()), ["-1, -256, null", ""]);
     assert_eq!(page["rows"][1]["value"]["reason"], "Not decoded: as MessagePack, more bytes follow the value.");
+    for (value, cell) in [(r#"{"a":1,"a":2}"#, "1, 2"), (r#"{"a":1 000}"#, ""), ("=1", "")] {
+        browser.submit("/records/t/produce", &[("value", value)]).await;
+        assert_eq!(browser.json("/records/t?columns=value.a").await["rows"][0]["columns"][0]["text"], cell);
+    }
+    assert!(browser.html("/records/t/export?format=csv").await.contains(r#""'=1",text-escaped,"#));
     for query in ["value_as=absent.Order", "columns=total"] {
         assert_eq!(browser.get(&format!("/records/t?{query}")).await.status, 422);
     }
@@ -116,6 +121,10 @@ async fn samples_are_valid_and_a_copy_keeps_its_schema() {
         let records = contents(&browser, topic).await;
         assert!(records.len() == 2 && records[0] == records[1] && !records[0][1]["f1"].is_null(), "{records:?}");
     }
+    browser
+        .submit("/records/PROTOBUF/produce", &[("value_encoding", "hex"), ("value", "00 00000003 00 1001 1002")])
+        .await;
+    assert!(browser.html("/records/PROTOBUF/0/2/edit").await.contains("encodes the same fields differently"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -267,7 +267,7 @@ async fn export_streams_the_whole_selection() {
 
     send(&producer, order(3).key(b"\xff").value("=HYPERLINK(\"x\")").timestamp_ms(0)).await;
     let csv = browser.get(&format!("{LIST}/export?partition=3&format=csv")).await.text;
-    let expected = r#"3,0,1970-01-01T00:00:00.000Z,"/w==",base64,"'=HYPERLINK(""x"")",text,"[]","#;
+    let expected = r#"3,0,1970-01-01T00:00:00.000Z,"/w==",base64,"'=HYPERLINK(""x"")",text-escaped,"[]","#;
     assert_eq!(csv.lines().skip(1).collect::<Vec<_>>(), [expected]);
 }
 

@@ -6,6 +6,8 @@ use std::borrow::Cow;
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Member(String),
+    /// Every member with this name. `Member` stops at the first.
+    Members(String),
     Index(usize),
     /// Every item of an array, or every member of an object.
     Every,
@@ -26,7 +28,7 @@ fn search(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> Option<()> {
         return predicate((value != b"null").then(|| unquote(value))).then_some(());
     };
     let is_object = match (json.first()?, step) {
-        (b'{', Step::Member(_) | Step::Every) => true,
+        (b'{', Step::Member(_) | Step::Members(_) | Step::Every) => true,
         (b'[', Step::Index(_) | Step::Every) => false,
         _ => return None,
     };
@@ -39,6 +41,11 @@ fn search(json: &[u8], path: &[Step], predicate: Predicate<'_>) -> Option<()> {
         }
         match step {
             Step::Member(wanted) if *unquote(name) == *wanted.as_bytes() => return search(rest, path, predicate),
+            Step::Members(wanted)
+                if *unquote(name) == *wanted.as_bytes() && search(rest, path, predicate).is_some() =>
+            {
+                return Some(());
+            }
             Step::Index(wanted) if *wanted == index => return search(rest, path, predicate),
             Step::Every if search(rest, path, predicate).is_some() => return Some(()),
             _ => {}

@@ -118,7 +118,12 @@ pub(super) struct Column(Field);
 
 impl Column {
     pub(super) fn parse(text: &str) -> Option<Column> {
-        parse::column(text).filter(|field| matches!(field, Field::Part(..) | Field::Header(_))).map(Column)
+        let with_repeats = |step| if let Step::Member(name) = step { Step::Members(name) } else { step };
+        match parse::column(text)? {
+            Field::Part(part, path) => Some(Column(Field::Part(part, path.into_iter().map(with_repeats).collect()))),
+            header @ Field::Header(_) => Some(Column(header)),
+            _ => None,
+        }
     }
 
     /// The selected values with commas between them, until they exceed `max_bytes`. `None` if there are none.
@@ -135,9 +140,11 @@ impl Column {
         };
         match &self.0 {
             Field::Part(part, path) if path.is_empty() => add(parts[*part]),
-            Field::Part(part, path) => {
-                json::any(parts[*part]?, path, &|found: Option<Cow<'_, [u8]>>| add(found.as_deref()))
-            }
+            Field::Part(part, path) => json::any(
+                parts[*part].filter(|it| serde_json::from_slice::<serde::de::IgnoredAny>(it).is_ok())?,
+                path,
+                &|found: Option<Cow<'_, [u8]>>| add(found.as_deref()),
+            ),
             Field::Header(name) => {
                 record.headers.iter().any(|it| it.key == name.as_bytes() && add(it.value.as_deref()))
             }
