@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use crate::failure::{Failure, Within};
+use crate::machine;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
 use crate::servers::Program;
 use crate::servers::vltava::Vltava;
-use crate::{jars, machine};
 
 const MIB: f64 = (1 << 20) as f64;
 const GIB: f64 = (1 << 30) as f64;
@@ -28,8 +28,8 @@ pub struct Options {
     /// The Vltava binary to measure; without this, the `dist` profile is built.
     #[arg(long)]
     vltava: Option<PathBuf>,
-    /// Apache Kafka's jars.
-    #[arg(long, default_value = jars::DEFAULT_DIRECTORY)]
+    /// Apache Kafka's jars. Aiven's plug-in 1.0.0 does not work with 4.4.
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.cache/kafka-4.3.1"))]
     kafka_libs: PathBuf,
     /// Divides all sizes by this number; not for publication.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]

@@ -53,7 +53,7 @@ pub fn vltava(run: &Run<'_>) -> Result<(), Failure> {
 pub fn kafka(run: &Run<'_>, reads_ahead: bool) -> Result<(), Failure> {
     let (place, bytes) = (run.scratch.place("server")?, run.scaled(PARTITION_BYTES));
     if !Kafka::is_in(&run.options.kafka_libs) {
-        jars::fetch(&run.options.kafka_libs)?;
+        fetch_jars("../interop/kafka/pom.xml", &run.options.kafka_libs)?;
     }
     let mut settings = SETTINGS.to_owned() + &install_plug_in(&place.directory, &run.options.kafka_libs)?;
     if reads_ahead {
@@ -71,13 +71,17 @@ pub fn kafka(run: &Run<'_>, reads_ahead: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+fn fetch_jars(pom: &str, directory: &Path) -> Result<(), Failure> {
+    let (pom, output) = (tool::source(pom), format!("-DoutputDirectory={}", std::path::absolute(directory)?.display()));
+    tool::run("mvn", &["-q", "-B", "-f", &pom.to_string_lossy(), jars::GOAL, "-Dkafka.version=4.3.1", &output])
+}
+
 /// Returns the plug-in's settings.
 fn install_plug_in(directory: &Path, kafka_libs: &Path) -> Result<String, Failure> {
     fs::create_dir(directory.join("bucket"))?;
     let directory = fs::canonicalize(directory)?.display().to_string();
-    let [pom, source] = ["../interop/stores/pom.xml", "devices/SlowStorage.java"].map(tool::source);
-    let output = format!("-DoutputDirectory={directory}/libs");
-    tool::run("mvn", &["-q", "-B", "-f", &pom.to_string_lossy(), jars::GOAL, &output])?;
+    fetch_jars("../interop/stores/pom.xml", &Path::new(&directory).join("libs"))?;
+    let source = tool::source("devices/SlowStorage.java");
     let (libs, classes) = (format!("{directory}/libs/*:{}/*", kafka_libs.display()), format!("{directory}/classes"));
     tool::run("javac", &["-proc:none", "-cp", &libs, "-d", &classes, &source.to_string_lossy()])?;
     Ok(format!(
