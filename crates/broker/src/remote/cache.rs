@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::RemoteIndex;
+use storage::{RemoteIndex, StartState};
 use tiering::{Chunks, INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, Segment};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use types::Uuid;
+use types::{Offset, Uuid};
 
 use super::objects::download;
 use super::{Remote, RemoteError};
@@ -31,6 +31,8 @@ pub(super) struct Layout {
     pub(super) name: String,
     pub(super) chunks: Chunks,
     pub(super) index: RemoteIndex,
+    /// The transactions before this offset have their markers in this segment or an earlier one.
+    pub(super) stable_end: Offset,
 }
 
 /// Something to download.
@@ -181,12 +183,15 @@ impl Remote {
                 let path = self.path(partition, segment)?;
                 let (manifest, sections) = self.read_indexes(&path, segment).await?;
                 let start = segment.start;
-                let index = self.blocking(move || Ok(RemoteIndex::decode(start, &sections))).await?;
+                let end = StartState { offset: segment.end, epochs: Vec::new(), producers: sections[2].to_vec() };
+                let decode = move || Ok((RemoteIndex::decode(start, &sections), end.last_stable_offset().unwrap_or(0)));
+                let (index, stable_end) = self.blocking(decode).await?;
                 let index = index.map_err(|reason| RemoteError::corrupt(&format!("{path}{INDEXES_SUFFIX}"), reason))?;
                 Ok(Value::Layout(Arc::new(Layout {
                     id: segment.id,
                     name: path + LOG_SUFFIX,
                     chunks: manifest.chunks,
+                    stable_end,
                     index,
                 })))
             }

@@ -223,14 +223,21 @@ impl Remote {
         waits: bool,
     ) -> Result<AbortedList, RemoteError> {
         let (id, start, mut list) = (partition.remote_id(), offsets.start, AbortedList::new(offsets.clone()));
-        let end = chain.covered_from(start).min(partition.local_start().max(offsets.end));
+        let (covered, local_start) = (chain.covered_from(start), partition.local_start());
+        let (end, has_gap) = (covered.min(local_start.max(offsets.end)), covered < local_start);
         for piece in chain.within(start..end) {
-            if piece.segment.has_aborted {
-                self.layout(&id, piece, waits).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+            let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
+            if !piece.segment.has_aborted && !is_last_read && !(has_gap && piece.end == end) {
+                continue;
             }
-            if list.is_complete() {
+            let layout = self.layout(&id, piece, waits).await?;
+            layout.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+            if list.is_complete() || (piece.is_whole() && piece.end <= end && layout.stable_end >= offsets.end) {
                 return Ok(list);
             }
+        }
+        if has_gap {
+            return Err(RemoteError::Gap(end));
         }
         partition.log().collect_aborted(end..Offset::MAX, &mut list)?;
         Ok(list)

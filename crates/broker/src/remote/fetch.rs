@@ -175,8 +175,17 @@ impl Remote {
         waits: bool,
     ) -> Result<Batched, RemoteError> {
         let (key, start) = (partition.remote_key(), request.offset);
-        let end = partition.readable_end(request.isolation).min(self.remote_end(partition));
+        let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let (chain, reads_ahead) = (self.chain(partition)?, self.fetches.ends.lock().contains(&(key, start)));
+        let covered = chain.covered_from(start);
+        if request.isolation == Isolation::Committed
+            && covered < partition.local_start()
+            && let Some(last) = chain.within(start..covered).last()
+        {
+            // A transaction whose marker may be in the gap must not fail the records before it.
+            let stable_end = self.layout(&partition.remote_id(), last, waits).await?.stable_end;
+            end = if stable_end > start { end.min(stable_end) } else { end };
+        }
         let mut cursor = Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead });
         let batches =
             cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;

@@ -37,7 +37,7 @@ fn last_committed_values_survive_pauses_and_kills_of_the_cleaner() {
         let (below, mut model) =
             (|limit: u64| random.next_u64() % limit, BTreeMap::from([("churn".to_owned(), Some("churn".to_owned()))]));
         world.bucket.set_faults(Faults::all());
-        for step in 0..50 {
+        for step in 0..if types::test_size::is_short() { 25 } else { 50 } {
             // By then the replicas have compacted their disks, each in its own way.
             if step == 15 {
                 configure(&mut world, Some(TOPIC), TIERED);

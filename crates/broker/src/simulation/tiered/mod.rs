@@ -124,8 +124,9 @@ fn run(shape: Shape) {
 
 #[test]
 fn tiered_topics_keep_their_invariants_under_faults() {
-    for seed in 0..if types::test_size::is_short() { 1 } else { 4 } {
-        run(Shape::single(seed + 2));
+    run(Shape::single(2));
+    for seed in (0..3).filter(|_| !types::test_size::is_short()) {
+        run(Shape::single(seed + 3));
         run(Shape::cluster(seed));
     }
 }

@@ -461,3 +461,27 @@ fn segment_whose_objects_are_lost_is_copied_again_before_it_leaves_the_disk() {
     drain(&mut world);
     assert_eq!(world.values(), ["a", "b", "c"]);
 }
+
+#[test]
+fn committed_records_before_a_lost_segment_stay_readable() {
+    let mut world = start(&[A], TIERED);
+    transact(&mut world, 1, Ok(("key", "committed")));
+    transact(&mut world, 1, Err(true));
+    transact(&mut world, 2, Ok(("key", "aborted in the gap")));
+    world.run_for(1_100);
+    transact(&mut world, 2, Err(false));
+    drain(&mut world);
+    segment_objects(&world).keys().skip(3).for_each(|name| world.bucket.remove(name));
+    delete_topic(&mut world, CATALOG_TOPIC);
+    world.run_for(4_000);
+    let (mut client, place) = (world.client("reader"), (TOPIC.to_owned(), 0));
+    let next = world.complete(async move {
+        let mut next = 0;
+        for _ in 0..20 {
+            next = reader::fetch(&mut client, &place, next, true).await.map_or(next, |page| page.next);
+            client.back_off().await;
+        }
+        next
+    });
+    assert_eq!(next, 2);
+}
