@@ -311,7 +311,7 @@ pub(crate) mod tests {
         assert!(plugins.description(PluginType::Converter, "SimpleHeaderConverter").is_err());
         assert!(plugins.description(PluginType::HeaderConverter, "SimpleHeaderConverter").is_ok());
         assert!(plugins.any_description("Cast$Key").is_some());
-        assert_eq!(plugins.list()[0].1.class, "io.debezium.transforms.ExtractNewRecordState");
+        assert_eq!(plugins.list()[0].1.class, "io.confluent.connect.transforms.ExtractTopic$Header");
     }
 
     #[test]

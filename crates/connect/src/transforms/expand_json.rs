@@ -87,15 +87,21 @@ impl Expander {
             Value::Array(items) if items.is_empty() => return Ok(self.empty_array.clone()),
             Value::Map(entries) => return self.infer_object(name, entries).map(Some),
             Value::Array(items) => {
-                let mut common = None;
+                let (mut common, mut is_varied, has_nulls) = (None::<Schema>, false, items.iter().any(Value::is_null));
                 for item in items {
                     let name = name.filter(|_| matches!(item, Value::Map(_)));
                     common = match (common, self.infer(name, item)?) {
-                        (Some(one), Some(other)) => Some(self.merge(&one, &other)?),
+                        (Some(one), Some(other)) => {
+                            is_varied |= one != other;
+                            Some(self.merge(&one, &other)?)
+                        }
                         (one, other) => one.or(other),
                     };
                 }
-                Type::Array(common.ok_or(MIXED)?)
+                let item = common.ok_or(MIXED)?;
+                // Debezium makes a merged struct required.
+                let is_required = is_varied && !has_nulls && matches!(item.kind, Type::Struct(_));
+                Type::Array(if is_required { item.with_optional(false) } else { item })
             }
             Value::String(_) => Type::String,
             Value::Boolean(_) => Type::Boolean,
@@ -152,7 +158,7 @@ impl Expander {
                         None => all.push(field.clone()),
                     }
                 }
-                one.clone().with(|parts| parts.kind = Type::Struct(all))
+                one.clone().with(|parts| parts.kind = Type::Struct(all)).with_optional(one.optional || other.optional)
             }
             _ => return Err(MIXED),
         })

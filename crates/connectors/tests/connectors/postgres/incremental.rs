@@ -75,7 +75,7 @@ fn replay(records: &[Record]) -> Vec<String> {
 async fn copy_equals_the_source(seed: u64) {
     let random = Random::seeded(seed);
     let below = |end: u64| random.next_u64() % end;
-    let key = ["int PRIMARY KEY", "text COLLATE \"und-x-icu\" PRIMARY KEY", "numeric, PRIMARY KEY (day, id)"];
+    let key = ["int PRIMARY KEY", "text COLLATE \"und-x-icu\" PRIMARY KEY", "numeric(9), PRIMARY KEY (day, id)"];
     let create = format!(
         "{TABLES}; DROP TABLE t; CREATE TABLE t (v int DEFAULT 0, large text, day date DEFAULT '2024-02-29', id {});
          ALTER TABLE t ALTER large SET STORAGE EXTERNAL; CREATE SEQUENCE fresh START 1000;
@@ -146,8 +146,8 @@ async fn row_precedes_a_change_that_its_chunk_did_not_see() {
     while fixture.db.rows(waiting).await.is_empty() {
         let _ = tokio::time::timeout(Duration::from_millis(20), fixture.next()).await;
     }
-    fixture.db.execute("UPDATE t SET v = 1 WHERE id = 3; UPDATE t SET id = 0 WHERE id = 2; TRUNCATE t").await;
-    fixture.db.execute("SELECT pg_advisory_unlock(1)").await;
+    fixture.db.execute("UPDATE t SET v = 1 WHERE id = 3; UPDATE t SET id = 0 WHERE id = 2").await;
+    fixture.db.execute("SELECT pg_advisory_unlock(1); TRUNCATE t").await;
     let records = fixture.take(9).await;
     for (index, read) in records.iter().enumerate().filter(|(_, record)| at(record, "op") == "r") {
         assert_eq!([at(read, "source.snapshot"), at(read, "after.v")], ["incremental", "0"]);
