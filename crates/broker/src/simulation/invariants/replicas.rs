@@ -95,6 +95,13 @@ impl Replicas {
             {
                 seen.compared = 0;
             }
+            // A follower that fails while it skips the remote records is empty. Its leader has those only in the store.
+            if log_end < seen.compared && log_end == partition.log_start() && partition.log().is_tiered() {
+                let mut all = machines.iter().filter_map(Machine::node).flat_map(|node| node.all_partitions());
+                if all.any(|it| key_of(&it) == key_of(&partition) && it.local_start() > seen.compared) {
+                    seen.compared = 0;
+                }
+            }
             if log_end < seen.compared {
                 violated(format!("P5: broker {id} truncated {partition} to {log_end}, below {}", seen.compared));
             }
