@@ -25,9 +25,11 @@ class Copy:
     """A worker with the connector `source`, and the table that its topic adds up to."""
 
     def __init__(self, stack: ExitStack, folder: Path, node: Node, name: str) -> None:
-        self.name, self.parsed, self.reads = name, 0, 0
+        self.name, self.parsed, self.repeats, self.last = name, 0, 0, 0
         self.rows: dict[int, int] = {}
         settings = {**QUICK_RECOVERY, "exactly.once.source.support": "enabled" if name == "once" else "disabled",
+                    # A restarted worker waits for the transaction that its kill has left open.
+                    "producer.transaction.timeout.ms": 5000,
                     "key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false"}
         create_topic(node, f"{name}.public.accounts")
         self.worker = stack.enter_context(Worker(folder, node, name, settings, f"snapshots-{name}"))
@@ -39,7 +41,8 @@ class Copy:
             if record.key and record.value:
                 row, event = json.loads(record.key)["id"], json.loads(record.value)
                 earlier = self.rows.pop(row, 0)
-                self.reads += event["op"] == "r"
+                self.repeats += event["op"] == "r" and row < self.last - 400 and row < 1000
+                self.last = max(self.last, row if event["op"] == "r" else 0)
                 if event["after"]:
                     self.rows[row] = event["after"]["version"]
                     expect(self.name != "once" or self.rows[row] >= earlier, f"row {row} went back: {event}")
@@ -66,7 +69,7 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
         for copy in copies:
             copy.worker.create("source", postgres.connector(copy.name) | {
                 "database.user": "capture", "publication.name": "accounts", "table.include.list": "public.accounts",
-                "snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 100,
+                "snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 40,
                 "signal.enabled.channels": "source,kafka", "signal.kafka.bootstrap.servers": node.address})
         wait_for("the streams", lambda: all(it.details().get("phase") == "streaming" for it in copies))
         expect("matches no captured table" in once.snapshot("accounts").stderr, "a wrong table was accepted")
@@ -78,7 +81,7 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
             producer.flush(TIMEOUT_SECONDS)
             for gate, victims in ((500, [once.worker, least.worker]), (1000, [postgres])):
                 postgres.sql(f"SELECT setval('gate', {gate})")
-                wait_for("chunks", partial(lambda rows: all(it.read().reads >= rows for it in copies), gate - 400))
+                wait_for("chunks", partial(lambda row: all(it.read().last >= row for it in copies), gate - 300))
                 for victim in victims:
                     victim.kill()
                 for victim in victims:
@@ -87,7 +90,7 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
             wait_for("the snapshots", lambda: all('"completed"' in json.dumps(it.details()) for it in copies))
         table = versions(postgres, "accounts")
         wait_for("the topics to add up to the table", lambda: all(it.read().rows == table for it in copies))
-        expect(once.reads < ROWS + 400, f"the snapshot started again: it read {once.reads} rows")
+        expect(not once.repeats, f"the snapshot started again, and repeated {once.repeats} rows")
         passed("the copy equals the source after kills during an incremental snapshot")
 
         pool.submit(postgres.sql, "SET synchronous_commit = on; UPDATE accounts SET version = 1000000 WHERE id = 1")
