@@ -16,6 +16,7 @@ from nodes import CLUSTER_ID, LOGS, VLTAVA, Kind, Node, eventually, expect
 from emulators import SECRET, Emulator
 from history import SETTINGS, History, step
 
+INVALID_CONFIG = 40
 NODE = """\
 process.roles=broker,controller
 node.id=1
@@ -91,6 +92,12 @@ def check_topics(node: Node, store: Emulator) -> None:
         start(node)
         expect_records([node], "logs", 0, [*diskless.values, "last"])
         expect("the log shows the secret", SECRET in node.output.read_text(), False)
+    with step("diskless.enable=false leaves a tiered topic, which keeps its remote segments"):
+        expect("switching off", protocol.set_config(node.port, "logs", "diskless.enable", "false"), protocol.NONE)
+        eventually("the key", lambda: protocol.config(node.port, "logs", "diskless.enable"), "false")
+        expect("the implied key", protocol.config(node.port, "logs", "remote.storage.enable"), "true")
+        expect("disabling", protocol.set_config(node.port, "logs", "remote.storage.enable", "false"), INVALID_CONFIG)
+        expect_records([node], "logs", 0, [*diskless.values, "last"])
 
 
 def main(name: str) -> None:
