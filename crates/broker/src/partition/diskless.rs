@@ -22,6 +22,7 @@ pub(crate) const REFERRAL_TAG: u32 = 10120;
 /// The sections that a leader remembers for its followers. A follower that is further behind gets the records.
 const MAX_REFERENCES: usize = 32;
 /// A leader that does not know what the bucket has uploads a log of this size again, and rolls a larger one.
+/// Mode `never` uploads any size: it commits nothing above a gap, and tiering needs committed records.
 const MAX_REUPLOAD_BYTES: u64 = 1 << 20;
 
 /// What the partitions of a broker share with its uploader.
@@ -77,7 +78,7 @@ struct Led {
     cursor: Offset,
     uploaded: Offset,
     released: Offset,
-    /// The records below this offset reach the bucket by tiering only.
+    /// The records below this offset reach the bucket by tiering only. Mode `never` has none.
     awaits_tiering: Offset,
     /// When the oldest record after `uploaded` was appended.
     waiting_since: Option<Duration>,
@@ -124,9 +125,18 @@ impl Partition {
         let mut slot = self.diskless.state.lock();
         match (mode, &mut *slot) {
             (None, state) => *state = None,
-            (Some(mode), Some(state)) => state.mode = mode,
+            (Some(mode), Some(state)) => {
+                state.mode = mode;
+                if let Some(led) = &mut state.led
+                    && mode == DirectMode::Never
+                    && self.stored_end_of(led).is_none()
+                {
+                    // In a new run, the uploads that are in flight above the gap release nothing.
+                    *led = Led { released: led.released, ..self.new_run(*led.run, mode, None) };
+                }
+            }
             (Some(mode), state) => {
-                let led = epoch.map(|epoch| Led { released: self.log_end(), ..self.new_run(epoch, None) });
+                let led = epoch.map(|epoch| Led { released: self.log_end(), ..self.new_run(epoch, mode, None) });
                 *state = Some(Box::new(State {
                     partition: Arc::downgrade(self),
                     mode,
@@ -142,11 +152,13 @@ impl Partition {
         self.resume_uploads();
     }
 
-    fn new_run(&self, epoch: LeaderEpoch, stored_end: Option<Offset>) -> Led {
+    fn new_run(&self, epoch: LeaderEpoch, mode: DirectMode, stored_end: Option<Offset>) -> Led {
         let released = self.high_watermark();
         let (cursor, awaits_tiering) = match stored_end {
             Some(end) => (end.min(released), 0),
-            None if self.log.size() <= MAX_REUPLOAD_BYTES => (self.local_start().min(released), 0),
+            None if mode == DirectMode::Never || self.log.size() <= MAX_REUPLOAD_BYTES => {
+                (self.local_start().min(released), 0)
+            }
             None => (released, released),
         };
         Led { run: Arc::new(epoch), cursor, uploaded: cursor, released, awaits_tiering, ..Led::default() }
@@ -157,7 +169,7 @@ impl Partition {
         self.end_uploads();
         self.with_diskless(|state| {
             // After an unclean election, the bucket may continue another branch of the log.
-            let led = self.new_run(epoch, state.stored_end.take().filter(|_| !is_unclean));
+            let led = self.new_run(epoch, state.mode, state.stored_end.take().filter(|_| !is_unclean));
             Some(state.led.insert(led).released)
         })
     }
@@ -284,7 +296,19 @@ impl Partition {
         self.with_diskless(|state| {
             state.is_queued = false;
             let led = state.led.as_ref().filter(|_| state.is_backed_up)?;
-            Some((led.run.clone(), led.cursor.max(self.local_start()), led.awaits_tiering))
+            Some((led.run.clone(), led.cursor, led.awaits_tiering))
+        })
+    }
+
+    /// Skips the records below `tiered_end`, which need no upload. Returns the next offset to upload.
+    pub(crate) fn skip_upload(&self, run: &Run, tiered_end: Offset) -> Option<Offset> {
+        self.with_diskless(|state| {
+            let led = state.led_in(run)?;
+            // Only an upload releases records.
+            let end = tiered_end.min(led.released).max(self.local_start());
+            (led.cursor, led.uploaded) = (led.cursor.max(end), led.uploaded.max(end));
+            led.waiting_since = led.waiting_since.filter(|_| led.uploaded < self.log_end());
+            Some(led.cursor)
         })
     }
 
@@ -304,8 +328,8 @@ impl Partition {
     pub(crate) fn finish_upload(&self, run: &Run, section: &Section, read_at: Option<Duration>) {
         self.with_diskless(|state| {
             let led = state.led_in(run)?;
-            led.uploaded = section.next;
-            led.waiting_since = read_at.or(led.waiting_since).filter(|_| section.next < self.log_end());
+            led.uploaded = led.uploaded.max(section.next);
+            led.waiting_since = read_at.or(led.waiting_since).filter(|_| led.uploaded < self.log_end());
             if led.released < section.next {
                 led.released = section.next;
                 // A follower that joins the ISR is one section behind the high watermark.

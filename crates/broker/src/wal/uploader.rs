@@ -160,6 +160,11 @@ impl Uploader {
             first = segment.start.max(partition.local_start());
             partition.rewind_upload(&run, first);
         }
+        if first < partition.log().closed_end() {
+            let tiered_end = self.wal.remote.tiered_end(partition).unwrap_or(0);
+            let Some(next) = partition.skip_upload(&run, tiered_end) else { return Ok(()) };
+            first = next;
+        }
         let (now, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         while first < end && *left > 0 && parts.len() < MAX_SECTIONS {
             let read = read_section(partition, first, *left as u32);

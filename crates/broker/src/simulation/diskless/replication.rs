@@ -179,14 +179,63 @@ fn mode_auto_uses_the_bucket_while_that_is_cheaper_and_the_store_responds() {
 fn large_classic_log_is_tiered_when_it_becomes_diskless() {
     let mut world = diskless(&[]);
     (0..2).for_each(|_| world.write(A, &"x".repeat(600_000)));
-    world.alter_topic(TOPIC, DISKLESS);
+    world.alter_topic(TOPIC, &[DISKLESS[0], ("vltava.diskless.direct", "always")]);
+    world.wait_for("W1: the log is not tiered", WAIT_MS, |it| it.replica(A).unwrap().stored_end().is_some());
+    world.alter_topic(TOPIC, &[("vltava.diskless.direct", "never")]);
     world.run_for(100);
     assert!(world.timed_write("diskless") >= 100);
-    world.wait_for("W1: the log is not tiered", WAIT_MS, |it| it.replica(A).unwrap().stored_end().is_some());
+    assert_eq!(world.wal_objects().len(), 1);
     assert_eq!(Contents::of(&world).plan(&world.replica(A).unwrap()).offsets, 0..4);
     world.alter_topic(TOPIC, &[("diskless.enable", "false")]);
     world.run_for(500);
     assert!(world.timed_write("tiered") < 100);
+}
+
+#[test]
+fn mode_never_acknowledges_nothing_above_a_gap_in_the_bucket() {
+    for (earlier_mode, crashes) in [(None, false), (Some("always"), false), (Some("auto"), true)] {
+        // The copy lag keeps tiering from closing the gap.
+        let mut world = diskless(&[
+            ("remote.storage.enable", "true"),
+            ("remote.copy.lag.ms", "200000"),
+            ("remote.copy.lag.bytes", "1000000000"),
+        ]);
+        (0..2).for_each(|_| world.write(A, &"x".repeat(600_000)));
+        if let Some(mode) = earlier_mode {
+            world.alter_topic(TOPIC, &[DISKLESS[0], ("vltava.diskless.direct", mode)]);
+            world.run_for(6_000);
+        }
+        world.bucket.set_available(!crashes);
+        world.write(A, "direct");
+        world.alter_topic(TOPIC, &[DISKLESS[0], ("vltava.diskless.direct", "never")]);
+        world.run_for(100);
+        if crashes {
+            for broker in [A, B, C] {
+                world.kill(broker);
+            }
+            world.bucket.set_available(true);
+            for broker in [A, B, C] {
+                world.restart(broker);
+            }
+            world.settle();
+        }
+        world.write(world.registration().leader, "acknowledged");
+        assert!(!world.bucket.objects().keys().any(|name| name.ends_with(tiering::MANIFEST_SUFFIX)));
+        world.check_bucket();
+        assert_eq!(world.restored().values()[3..], ["direct", "acknowledged"], "W1: {earlier_mode:?}");
+    }
+}
+
+#[test]
+fn tiered_records_are_not_uploaded_again() {
+    let mut world = diskless(&[("remote.storage.enable", "true")]);
+    world.roll(A);
+    world.run_for(20_000);
+    world.alter_topic(TOPIC, DISKLESS);
+    world.run_for(2_000);
+    assert!(world.wal_objects().is_empty() && world.replica(A).unwrap().upload_lag().is_none());
+    world.write(A, "second");
+    world.check_bucket();
 }
 
 #[test]
