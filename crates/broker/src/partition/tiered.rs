@@ -125,7 +125,12 @@ impl Partition {
 
     /// Applies the topic's settings.
     pub(crate) fn set_tier_rules(&self, rules: TierRules) {
+        let was_tiered = self.log.is_tiered();
         self.log.set_tiering(rules.tiering);
+        // The bucket has no log start offset while tiering is off, but may still have deleted records.
+        if !was_tiered && self.log.is_tiered() && self.is_leader() {
+            self.context.activity.uploads.log_start_moved.notify_one();
+        }
         if rules.tiering == Tiering::Off && !self.has_tier() {
             return;
         }

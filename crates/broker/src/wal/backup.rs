@@ -98,6 +98,8 @@ impl Wal {
         let (uploads, interval) = (self.uploads(), self.interval("vltava.backup.offsets.interval.ms"));
         loop {
             tasks::timeout(interval, uploads.log_start_moved.notified()).await;
+            // A partition becomes tiered before the image that says so is published.
+            self.logs.cluster.reached(self.logs.cluster.applying_offset()).await;
             let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
             while !self.succeeded(self.back_up_marks().await) {
                 tasks::sleep(4 * RETRY_BACKOFF).await;

@@ -179,6 +179,24 @@ fn missing_or_corrupt_segments_and_backups_are_a_loss_and_deleted_records_are_no
 }
 
 #[test]
+fn records_that_were_deleted_by_disabling_tiering_are_not_restored() {
+    let mut shape = with_store(shape(2));
+    shape.settings.retain(|it| it.0 != "vltava.backup.offsets.interval.ms");
+    let mut world = cluster(&shape, &[A, B, C], &[("diskless.enable", "true"), ("local.retention.ms", "0")]);
+    world.write(A, "deleted");
+    world.roll(A);
+    world.wait_for("the segment stays", WAIT_MS, |it| it.replica(A).unwrap().local_start() == 1);
+    for on in ["false", "true"] {
+        let set = [("diskless.enable", on), ("remote.storage.enable", on), ("remote.log.delete.on.disable", "true")];
+        world.alter_topic(TOPIC, &set);
+        world.run_for(2_000);
+    }
+    assert!(!world.wal_objects().is_empty());
+    let report = world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0;
+    assert!(!report.has_loss() && report.partitions[0].offsets == (1..1), "{report:?}");
+}
+
+#[test]
 fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
     // The open transaction keeps the classic records from being tiered.
     let mut world = diskless(&[]);
