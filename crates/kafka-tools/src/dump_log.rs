@@ -179,7 +179,7 @@ impl DumpLog {
                 line.push(' ');
             }
             if self.prints_data() && !header.is_control() {
-                let (key, value) = self.decoder().kafka_texts(record.key.as_ref(), record.value.as_ref());
+                let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
                 let has_key = key.is_some();
                 key.iter().for_each(|key| line.push_str(&format!("key: {key}")));
                 // What follows a key or the fields in front stands behind a space of its own.

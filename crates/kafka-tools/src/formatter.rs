@@ -400,7 +400,7 @@ mod tests {
             print("TransactionLogMessageFormatter", "0000000178", Some(transaction)).as_deref(),
             Ok(concat!(
                 r#"{"key":{"type":0,"data":{"transactionalId":"x"}},"value":{"version":1,"data":{"producerId":1,"producerEpoch":2,"#,
-                r#""transactionTimeoutMs":3,"transactionStatus":"Ongoing","transactionPartitions":[{"topic":"t","partitionIds":[0,1]}],"#,
+                r#""transactionTimeoutMs":3,"transactionStatus":1,"transactionPartitions":[{"topic":"t","partitionIds":[0,1]}],"#,
                 r#""transactionLastUpdateTimestampMs":4,"transactionStartTimestampMs":5}}}"#
             ))
         );

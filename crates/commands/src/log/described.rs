@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use clap::ValueEnum;
 use records::RecordError;
 use records::describe::{
     CoordinatorLog, Described, DescribedRecord, describe_key, describe_metadata, describe_remote_log, describe_value,
@@ -11,7 +10,6 @@ use records::describe::{
 use types::{CLUSTER_METADATA, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 use super::member::with_members;
-use crate::transactions::State;
 
 /// How records are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,28 +51,9 @@ impl Decoder {
                 (None, value.map(|value| metadata(describe_metadata(value.clone()))))
             }
             Decoder::RemoteLogMetadata => (None, value.map(|value| metadata(describe_remote_log(value.clone())))),
-            Decoder::Coordinator(log) => coordinator(log, key, value, |record| record),
+            Decoder::Coordinator(log) => coordinator(log, key, value),
         }
     }
-
-    /// The same for Kafka's tool, which prints the status of a transaction by name.
-    pub fn kafka_texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
-        match self {
-            Decoder::Coordinator(log) => coordinator(log, key, value, with_status_name),
-            _ => self.texts(key, value),
-        }
-    }
-}
-
-fn with_status_name(mut record: DescribedRecord) -> DescribedRecord {
-    if let Described::Fields(fields) = &mut record.fields
-        && let Some((_, value)) = fields.iter_mut().find(|(name, _)| name == "transactionStatus")
-        && let Described::Int(id) = *value
-    {
-        let state = usize::try_from(id).ok().and_then(|id| State::value_variants().get(id));
-        *value = Described::Text(state.map_or_else(|| id.to_string(), |state| format!("{state:?}")).into());
-    }
-    record
 }
 
 /// Hides values of sensitive keys, and the keys of SCRAM credentials: passwords can be guessed from them.
@@ -108,18 +87,13 @@ fn metadata<E: std::fmt::Display>(described: Result<DescribedRecord, E>) -> Stri
     }
 }
 
-fn coordinator(
-    log: CoordinatorLog,
-    key: Option<&Bytes>,
-    value: Option<&Bytes>,
-    adapt: fn(DescribedRecord) -> DescribedRecord,
-) -> (Option<String>, Option<String>) {
+fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
     let Some(described) = key.map(|key| describe_key(log, key.clone())) else { return (None, None) };
     match described {
         Err(error) => (Some(format!("Unknown record: {error}")), None),
         Ok(key) => {
             let text = format!(r#"{{"type":"{}","data":{}}}"#, key.number, json(&key.fields));
-            let value = match value.map(|value| describe_value(log, key.number, value.clone()).map(adapt)) {
+            let value = match value.map(|value| describe_value(log, key.number, value.clone())) {
                 None => "<DELETE>".to_owned(),
                 Some(Ok(it)) => {
                     let fields = if it.name == "GroupMetadataValue" { with_members(it.fields) } else { it.fields };
@@ -150,7 +124,7 @@ pub fn document(
     let value = match value {
         None => "null".to_owned(),
         Some(value) => {
-            let value = with_status_name(describe_value(log, key.number, value.clone())?);
+            let value = describe_value(log, key.number, value.clone())?;
             format!(r#"{{"version":{},"data":{}}}"#, value.version, json(&value.fields))
         }
     };
