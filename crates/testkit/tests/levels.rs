@@ -181,8 +181,7 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["groups", "quorum", "schemas", "topics"],
-    &["transactions"],
+    &["groups", "quorum", "schemas", "topics", "transactions"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "users"],
 ];
