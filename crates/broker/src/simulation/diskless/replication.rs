@@ -194,13 +194,12 @@ fn large_classic_log_is_tiered_when_it_becomes_diskless() {
 #[test]
 fn mode_never_acknowledges_nothing_above_a_gap_in_the_bucket() {
     for (earlier_mode, crashes) in [(None, false), (Some("always"), false), (Some("auto"), true)] {
-        // The copy lag keeps tiering from closing the gap.
-        let mut world = diskless(&[
-            ("remote.storage.enable", "true"),
-            ("remote.copy.lag.ms", "200000"),
-            ("remote.copy.lag.bytes", "1000000000"),
-        ]);
-        (0..2).for_each(|_| world.write(A, &"x".repeat(600_000)));
+        // The quota keeps tiering from closing the gap.
+        let mut shape = with_store(shape(2));
+        shape.settings.push(("remote.log.manager.copy.max.bytes.per.second", "1"));
+        let mut world = cluster(&shape, &[A, B, C], &[]);
+        world.bucket.set_faults(Faults::latency());
+        (0..3).for_each(|_| world.write(A, &"x".repeat(600_000)));
         if let Some(mode) = earlier_mode {
             world.alter_topic(TOPIC, &[DISKLESS[0], ("vltava.diskless.direct", mode)]);
             world.run_for(6_000);
