@@ -55,8 +55,7 @@ struct List {
 /// Transaction states, with Kafka's names.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 #[value(rename_all = "PascalCase")]
-pub(crate) enum State {
-    // In the order of their ids in the transaction log.
+enum State {
     Empty,
     Ongoing,
     PrepareCommit,
