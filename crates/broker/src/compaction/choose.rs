@@ -39,7 +39,7 @@ pub(super) struct Choice {
 /// The dirtiest log that is due; nobody else gets it until it is given back.
 pub(super) fn dirtiest(compaction: &Compaction) -> Option<Choice> {
     let (mut best, mut dirtiest, mut longest) = (None::<Choice>, 0.0f64, 0);
-    for (directory, log, cleanable) in candidates(compaction) {
+    for (directory, log, mut cleanable) in candidates(compaction) {
         dirtiest = dirtiest.max(cleanable.dirty_ratio());
         longest = longest.max(cleanable.overdue_ms);
         let due = cleanable.is_due(log.options().min_cleanable_dirty_ratio);
@@ -48,7 +48,10 @@ pub(super) fn dirtiest(compaction: &Compaction) -> Option<Choice> {
             && better
             && let Some(partition) = replica_of(compaction, &log)
             && !partition.is_damaged()
+            && let end = partition.compactable_end()
+            && end > cleanable.first_dirty
         {
+            cleanable.first_uncleanable = cleanable.first_uncleanable.min(end);
             best = Some(Choice { partition, log, directory, cleanable });
         }
     }

@@ -99,7 +99,8 @@ impl Mirrors {
         }
         let mut plan = topics::plan(&mut source, &view, &topics, false, self.now_ms()).await?;
         let ends = source.end_offsets(&topics).await;
-        let truncated = self.adopt(&mut source, &view, &mut plan, &ends, request.truncate).await?;
+        let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request.truncate).await?;
+        response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
         let groups = source_groups::read(&mut source, &ends, false).await;
         response.notes.extend(groups.notes);

@@ -141,7 +141,10 @@ impl PartialEq for Assigned {
 }
 
 pub(super) fn tombstone_ms(stored: &MirroredTopic) -> Option<i64> {
-    let copied = |name: &str| stored.text(&format!("{}{name}", key::COPIED_PREFIX));
+    tombstone_ms_of(|name| stored.text(&format!("{}{name}", key::COPIED_PREFIX)))
+}
+
+pub(super) fn tombstone_ms_of<'a>(copied: impl Fn(&str) -> &'a str) -> Option<i64> {
     copied("cleanup.policy").contains("compact").then(|| copied("delete.retention.ms").parse().unwrap_or(i64::MAX))
 }
 

@@ -13,9 +13,9 @@ use types::{ErrorCode, NO_EPOCH, Str, Uuid};
 use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
 use wire::{ApiKey, FetchRequest, FetchResponse};
 
-use super::copy::{Assigned, Cursor, Round, Stop};
+use super::copy::{Assigned, Cursor, Round, Stop, tombstone_ms_of};
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
-use super::{Mirrors, Result, Running};
+use super::{Mirrors, Result, Running, configs};
 use crate::peers::{Address, Connection, PeerError};
 use crate::tasks::{self, Alarm};
 
@@ -89,7 +89,22 @@ impl Fetcher {
         self.mirrors.parts.logs.clock.monotonic()
     }
 
+    /// The source may have begun to remove tombstones earlier while nothing was copied.
+    async fn read_tombstone_retention(&mut self) -> Result<()> {
+        let mut names: Vec<Str> = self.cursors.iter().map(|it| it.assigned.key.0.clone()).collect();
+        names.dedup();
+        self.source.any = self.address.clone();
+        let found = configs::read(&mut self.source, &names).await?;
+        for Cursor { assigned, .. } in &mut self.cursors {
+            let Some(Ok(configs)) = found.get(&assigned.key.0) else { continue };
+            let current = tombstone_ms_of(|name| configs.get(name).map_or("", Str::as_str));
+            assigned.tombstone_ms = assigned.tombstone_ms.into_iter().chain(current).min();
+        }
+        Ok(())
+    }
+
     async fn keep_fetching(&mut self) -> Result<Infallible> {
+        self.read_tombstone_retention().await?;
         let (mut connection, alarm) = (self.source.connect(&self.address).await?, Alarm::default());
         let newest = connection.version(ApiKey::Fetch).map_err(|error| source::failure(&self.address, &error))?;
         let version = if self.names.contains_key(&Uuid::ZERO) { newest.min(TOPIC_IDS_SINCE - 1) } else { newest };

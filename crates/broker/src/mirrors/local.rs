@@ -28,6 +28,8 @@ pub(super) const COMMIT: &str = "commit";
 pub(super) const COMMIT_FINAL: &str = "commit-final";
 /// List the groups that have offsets in the topics.
 pub(super) const GROUPS: &str = "groups";
+/// Report the groups that have offsets in the topics which the source lacks.
+pub(super) const COMPARE: &str = "compare";
 /// Move the offsets of the groups without members into the ranges.
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group with members is beyond them.
@@ -55,6 +57,7 @@ impl Mirrors {
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
+            COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics),
             CLAMP | REWIND => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),

@@ -13,6 +13,7 @@
 mod acls;
 mod admin;
 mod assign;
+mod cleanup;
 mod configs;
 mod copy;
 mod describe;
@@ -50,6 +51,7 @@ use crate::log_manager::LogManager;
 use crate::pace::Pace;
 use crate::peers::{Peers, Pool, Role};
 use crate::tasks::{self, BoxFuture, Group};
+pub(crate) use cleanup::defer_retention;
 use copy::Progress;
 use settings::MirrorSettings;
 use source::Source;
@@ -161,6 +163,7 @@ impl Mirrors {
             tasks::sleep(SETTINGS_BACKOFF).await;
         };
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.name.clone(), source.fork())));
         self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
     }
 

@@ -11,7 +11,7 @@ use wire::{MirrorReport, MirrorTask, mirror_update};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, REWIND};
 use super::source_groups::commit;
-use super::view::{View, of_topics};
+use super::view::{REWOUND_MS, View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
 use crate::coordinator::{Asked, partition_of};
 
@@ -31,9 +31,11 @@ struct LocalGroup {
 
 impl LocalGroup {
     /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
-    fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64) -> bool {
+    fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
         let Some(own) = self.offsets.get(&(copied.topic.clone(), copied.partition)) else { return true };
-        let has_moved = (self.had_members || own.leader_epoch != NO_EPOCH) && !is_active_at_source;
+        let has_moved = (self.had_members || own.leader_epoch != NO_EPOCH)
+            && own.commit_timestamp > rewound_ms
+            && !is_active_at_source;
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
         copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
     }
@@ -47,6 +49,7 @@ impl Mirrors {
         &self,
         view: &mut View,
         kind: &'static str,
+        topics: &[Str],
         groups: Vec<Group>,
     ) -> Result<Gathered> {
         if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
@@ -64,7 +67,7 @@ impl Mirrors {
         }
         for (node, groups) in by_coordinator {
             for groups in groups.chunks(GROUPS_AT_ONCE) {
-                let task = MirrorTask { groups: groups.to_vec(), ..task(view, kind, Vec::new()) };
+                let task = MirrorTask { groups: groups.to_vec(), ..task(view, kind, topics.to_vec()) };
                 reports.add(view, node, self.send(node, &task).await?);
             }
         }
@@ -122,6 +125,36 @@ impl Mirrors {
         self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect()
     }
 
+    fn rewound_ms(&self, topic: &str) -> i64 {
+        self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
+    }
+
+    /// An offset that was deleted at the source makes its group skip records here. The operator decides, because it may
+    /// also have expired there, or belong to a consumer here. The task's topics and commits are in order.
+    pub(super) fn find_deleted_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        let mut report = MirrorReport::default();
+        for Group { group_id: id, commits, .. } in &task.groups {
+            let local = self.local_group(id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
+            let deleted = local.offsets.iter().find(|((topic, number), own)| {
+                let is_copy = !local.had_members && own.leader_epoch == NO_EPOCH;
+                own.offset >= 0
+                    && task.topics.binary_search(topic).is_ok()
+                    && commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
+                    && (is_copy || own.commit_timestamp <= self.rewound_ms(topic))
+            });
+            let Some(((topic, _), own)) = deleted else { continue };
+            let found = format!("group {id} has offsets of {topic} here that the source lacks");
+            if own.commit_timestamp <= self.rewound_ms(topic) {
+                report.notes.push(format!("{found}, and keeps them").into());
+            } else {
+                report.problems.push(
+                    format!("{found}: delete them here, or keep them by adding the group to groups.exclude").into(),
+                );
+            }
+        }
+        Ok(report)
+    }
+
     fn refresh_before_ms(&self) -> i64 {
         let retention_ms = i64::from(self.parts.logs.settings.get_int("offsets.retention.minutes")) * 60_000;
         self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4)
@@ -136,10 +169,9 @@ impl Mirrors {
                 pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
                 continue;
             };
-            let (taken, left): (Vec<_>, Vec<_>) = commits
-                .iter()
-                .cloned()
-                .partition(|it| !local.has_members && local.takes(it, *is_active, refresh_before_ms));
+            let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
+                !local.has_members && local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic))
+            });
             self.begin_commit(id, &taken, &mut pending);
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };

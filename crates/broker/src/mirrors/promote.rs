@@ -11,7 +11,7 @@ use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
 
 use super::describe::{describe, describe_topic};
 use super::gather::{Gathered, task};
-use super::local::{COMMIT_FINAL, FLUSH, GROUPS};
+use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
 use super::settings::Patterns;
 use super::source::{EARLIEST, Source};
 use super::sync::same_topics;
@@ -58,6 +58,12 @@ impl Mirrors {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
                 None => self.status(&view).await,
             };
+            let described = selection.pending(&view).into_iter().map(|it| describe_topic(&it, "", &status));
+            for name in described.filter(|it| it.state == TopicState::Failed.name()).map(|it| it.name) {
+                let note =
+                    format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
+                response.notes.push(note.into());
+            }
             if request.dry_run || !response.blockers.is_empty() {
                 return Ok(respond(response, &view, &status, &selection));
             }
@@ -161,7 +167,7 @@ impl Mirrors {
             }
         }
         if response.blockers.is_empty() && !request.dry_run {
-            let copied = self.copy_offsets(view, COMMIT_FINAL, groups.clone()).await?;
+            let copied = self.copy_offsets(view, COMMIT_FINAL, &[], groups.clone()).await?;
             response.notes.extend(copied.notes);
             response.blockers.extend(copied.problems);
             response.blockers.extend(self.flush(view, &pending, &ends).await);
@@ -181,7 +187,7 @@ impl Mirrors {
     async fn check_groups(
         &self,
         source: &mut Source,
-        view: &View,
+        view: &mut View,
         topics: &[LocalTopic],
         ends: &BTreeMap<Key, Offset>,
         response: &mut MirrorResponse,
@@ -194,11 +200,22 @@ impl Mirrors {
                 .blockers
                 .push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
         }
+        let at_source: BTreeMap<_, _> = found.groups.iter().map(|it| (&it.group_id, &it.commits)).collect();
+        let mut local = Vec::new();
         for id in self.gather(view, &task(view, GROUPS, names_of(topics))).await.complete()?.group_ids {
             if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
                 let error = source_groups::check_unlisted(source, &id).await.err();
                 response.blockers.extend(error.map(|it| Str::from(format!("group {id}: {}", it.message))));
             }
+            if source.settings.selects_group(&id) {
+                let commits = at_source.get(&id).map(|it| it.to_vec()).unwrap_or_default();
+                local.push(wire::mirror_task::Group { group_id: id, commits, ..Default::default() });
+            }
+        }
+        if response.blockers.is_empty() {
+            let compared = self.copy_offsets(view, COMPARE, &names_of(topics), local).await?;
+            response.notes.extend(compared.notes);
+            response.blockers.extend(compared.problems);
         }
         Ok(found.groups)
     }

@@ -13,7 +13,7 @@ use wire::mirror_update::Topic as TopicUpdate;
 
 use super::gather::{Gathered, task};
 use super::local::{CLAMP, REWIND, SEAL, STATUS};
-use super::view::{LocalTopic, names_of, of_topics, offset_entries};
+use super::view::{LocalTopic, REWOUND_MS, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
 use crate::tasks;
 
@@ -66,6 +66,9 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     if !updates.is_empty() {
         let count = updates.len();
         mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;
+        if !is_stop {
+            updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
+        }
         mirrors.update(&mut view, of_topics(updates)).await?;
         tracing::info!(mirror = name, topics = count, "mirrored topics have finished {}", state.name());
     }

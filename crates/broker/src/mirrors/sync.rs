@@ -20,7 +20,7 @@ use super::view::{ACTIVE, LocalTopic, View, entry, of_topics};
 use super::{Key, Mirrors, Result, Running, acls, source_groups, topics};
 use crate::tasks;
 
-/// Configs and ACLs are compared in one of this many rounds.
+/// ACLs are compared in one of this many rounds.
 const ROUNDS_PER_FULL: u64 = 6;
 const MAX_PROBLEMS: usize = 20;
 /// The progress of a compacted topic is stored at most this often.
@@ -35,6 +35,8 @@ pub(super) struct Status {
     /// When all group offsets were last copied, and the number of groups.
     synced: Option<(Instant, usize)>,
     source_ends: BTreeMap<Key, Offset>,
+    /// The group offsets of some partitions were not copied.
+    omits_partitions: bool,
 }
 
 impl Status {
@@ -93,7 +95,8 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
 async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
     let view = mirrors.view(&running.name);
     let mut topics = view.topics_in(TopicState::Failed);
-    if view.state() != ACTIVE || !running.sync.lock().problems.is_empty() {
+    let omits_partitions = running.sync.lock().omits_partitions;
+    if view.state() != ACTIVE || omits_partitions || !running.sync.lock().problems.is_empty() {
         topics.extend(view.topics_in(TopicState::Mirroring));
     }
     let ranges: Vec<_> =
@@ -126,13 +129,17 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
     let is_copied = |key: &Key| {
         view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics))
     };
-    let copied: BTreeMap<Key, Offset> =
-        status.leaders.iter().filter(|it| is_copied(it.0)).map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    // Until a leader has compared its last batch, the source's offsets may refer to other records.
+    let compared =
+        status.leaders.iter().filter(|(key, it)| is_copied(key) && it.source_end_offset >= 0 && it.error.is_empty());
+    let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    running.sync.lock().omits_partitions =
+        view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
     let mut problems: Vec<Str> =
         mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
     let mut found = source_groups::read(source, &copied, false).await;
     let count = found.groups.len();
-    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, found.groups).await?.problems);
+    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups).await?.problems);
     if found.problems.is_empty() {
         running.sync.lock().synced = Some((tasks::now(), count));
     }
@@ -167,7 +174,7 @@ fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> 
 }
 
 impl Mirrors {
-    /// Applies the source's topics, and with `is_full` its configs and ACLs. Returns the problems by topic; those of the
+    /// Applies the source's topics and configs, and with `is_full` its ACLs. Returns the problems by topic; those of the
     /// whole mirror have an empty name.
     pub(super) async fn follow_source(
         &self,
@@ -176,7 +183,7 @@ impl Mirrors {
         topics: &SourceTopics,
         is_full: bool,
     ) -> Result<Vec<(Str, Str)>> {
-        let mut plan = topics::plan(source, view, topics, is_full, self.now_ms()).await?;
+        let mut plan = topics::plan(source, view, topics, true, self.now_ms()).await?;
         for topic in std::mem::take(&mut plan.conflicts) {
             plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
         }

@@ -23,6 +23,7 @@ pub(super) struct Plan {
     pub(super) updates: Vec<TopicUpdate>,
     /// Selected topics that exist here outside any mirror, as they would be created.
     pub(super) conflicts: Vec<TopicUpdate>,
+    pub(super) notes: Vec<Str>,
     /// By topic.
     pub(super) problems: Vec<(Str, Str)>,
 }

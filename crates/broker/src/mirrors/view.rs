@@ -17,6 +17,9 @@ pub(super) const ACTIVE: &str = "active";
 pub(super) const PAUSED: &str = "paused";
 pub(super) const STOPPED: &str = "stopped";
 
+/// The key of the time at which an existing topic finished rewinding. Older group offsets are from before the mirror.
+pub(super) const REWOUND_MS: &str = "rewound.ms";
+
 /// A mirror. One that does not exist has version 0.
 pub(super) struct View {
     pub(super) image: Arc<ClusterImage>,

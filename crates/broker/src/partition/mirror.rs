@@ -19,6 +19,11 @@ pub(super) struct Mirroring {
     /// Spares the appends to other topics the lock.
     is_read_only: AtomicBool,
     topic: Mutex<Option<MirroredTopic>>,
+    /// The state after the switch, and whether this leader has failed to append the final markers.
+    stopped: Mutex<Option<MirroredTopic>>,
+    is_unsealed: AtomicBool,
+    /// The source's cleanup configs were read after the records before this offset were copied.
+    compactable_end: AtomicI64,
     /// The leader epoch in which this replica last appended the source's batches, and the offset after them.
     epoch: AtomicI32,
     end: AtomicI64,
@@ -36,13 +41,62 @@ pub(crate) struct SourceBatches {
 }
 
 impl Partition {
-    /// Makes the replica a read-only copy, or writable with `None`.
-    pub(crate) fn set_mirrored(&self, topic: Option<MirroredTopic>) {
+    /// Makes the replica a read-only copy, or writable with `None` or a stopped topic.
+    pub(crate) fn set_mirrored(&self, mut topic: Option<MirroredTopic>) {
+        *self.mirroring.stopped.lock() = topic.take_if(|it| it.state() == TopicState::Stopped);
         if *self.mirroring.topic.lock() != topic {
-            let _gate = self.write_gate.lock();
+            let gate = self.write_gate.lock();
             self.mirroring.is_read_only.store(topic.is_some(), Ordering::Relaxed);
             *self.mirroring.topic.lock() = topic;
+            self.set_compactable_end(0);
+            let has_grown = self.is_leader() && self.seal_if_missed(self.leader_epoch());
+            drop(gate);
+            if has_grown {
+                self.log_has_grown(&Precedence::default());
+            }
         }
+    }
+
+    /// Compaction must not read beyond this offset, because the source may have stopped compacting the later records.
+    pub(crate) fn compactable_end(&self) -> Offset {
+        match self.mirroring.is_read_only.load(Ordering::Relaxed) {
+            true => self.mirroring.compactable_end.load(Ordering::Acquire),
+            false => Offset::MAX,
+        }
+    }
+
+    pub(crate) fn set_compactable_end(&self, end: Offset) {
+        self.mirroring.compactable_end.store(end, Ordering::Release);
+    }
+
+    /// A replica that missed the switch can win an unclean election. It then appends the final markers before any other
+    /// batch. The caller holds the write gate. Returns true if the log may have grown.
+    pub(super) fn seal_if_missed(&self, epoch: LeaderEpoch) -> bool {
+        let topic = self.mirroring.stopped.lock().clone();
+        let lacks = topic.map_or(Ok(false), |topic| self.lacks_final_markers(&topic));
+        let sealed =
+            lacks.and_then(|lacks| if lacks { self.append_final_markers(epoch).map(|()| true) } else { Ok(false) });
+        self.mirroring.is_unsealed.store(sealed.is_err(), Ordering::Relaxed);
+        sealed.unwrap_or_else(|error| {
+            tracing::error!(partition = %self, %error,
+                "cannot append the final markers of a mirror, so writes are rejected; restart the broker to try again");
+            true
+        })
+    }
+
+    fn lacks_final_markers(&self, topic: &MirroredTopic) -> Result<bool, AppendError> {
+        let (first_local, end) = (topic.first_local_epoch(), self.log_end());
+        if end == 0 || self.log.latest_epoch().is_some_and(|latest| latest < first_local) {
+            return Ok(end > 0);
+        }
+        let own = |key| topic.offsets(key).get(self.number() as usize).copied().unwrap_or(0);
+        if end > own(key::COMMON_ENDS) + own(key::ABORTED) {
+            return Ok(false);
+        }
+        // The log may end among the abort markers.
+        let local = self.log.epoch_starts()?.into_iter().find(|start| start.epoch >= first_local);
+        let is_abort = |it: Header| it.is_control() && it.producer_id() != RESET_PRODUCER_ID;
+        Ok((local.map_or(end, |it| it.start_offset)..end).all(|at| self.header_before(at + 1).is_some_and(is_abort)))
     }
 
     fn mirrored_in(&self, state: TopicState) -> Option<MirroredTopic> {
@@ -53,7 +107,11 @@ impl Partition {
     #[inline]
     pub(super) fn check_not_mirrored(&self, is_marker: bool) -> Result<(), AppendError> {
         if !self.mirroring.is_read_only.load(Ordering::Relaxed) {
-            return Ok(());
+            return if self.mirroring.is_unsealed.load(Ordering::Relaxed) {
+                Err(AppendError::NotLeader)
+            } else {
+                Ok(())
+            };
         }
         let topic =
             self.mirroring.topic.lock().clone().filter(|topic| !(is_marker && self.has_local_transaction(topic)));
@@ -78,7 +136,11 @@ impl Partition {
 
     /// The header of the last batch, if it is on this disk.
     pub(crate) fn last_header(&self) -> Option<Header> {
-        let end = Some(self.log_end()).filter(|end| *end > self.log_start() && self.log.size() > 0)?;
+        self.header_before(self.log_end())
+    }
+
+    fn header_before(&self, end: Offset) -> Option<Header> {
+        let end = Some(end).filter(|end| *end > self.log_start() && self.log.size() > 0)?;
         let bytes = self.read_own(end - 1, 1).ok()??.read().ok()?;
         Header::parse_stored(&bytes).ok().filter(|header| header.next_offset() == end)
     }
@@ -185,22 +247,40 @@ impl Partition {
         common_end: Offset,
         target: Offset,
     ) -> Result<(), StorageError> {
-        let (from, log_end) = (common_end.max(self.log_start()), self.log_end());
+        if !self.save_from(directory, common_end)? {
+            return Ok(());
+        }
+        self.truncate_for_failback(directory, common_end)?;
+        // These transactions have lost their markers, and the new source has aborted them.
+        let cut = self.log.active_producers()?.into_iter().filter_map(|it| it.transaction_start).min();
+        if self.save_from(directory, cut.unwrap_or(common_end))? && target < common_end {
+            if self.log_start() < self.log_end() {
+                // The source has these records too, so an incomplete copy is enough.
+                directory.keep_copy(&self.log, self.log_start(), Truncation::Refetched)?;
+            }
+            self.truncate_for_failback(directory, target)?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the copy is incomplete.
+    fn save_from(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<bool, StorageError> {
+        let (from, log_end) = (offset.max(self.log_start()), self.log_end());
         if from < log_end {
             let (copy, omitted_bytes) = directory.keep_copy(&self.log, from, Truncation::Committed)?;
             if omitted_bytes > 0 {
                 tracing::error!(partition = %self, copy = %copy.display(), omitted_bytes,
                     "cannot save the records that a failback would truncate: delete the incomplete copy, free disk \
                      space or raise vltava.log.truncated.max.bytes, and restart the broker");
-                return Ok(());
+                return Ok(false);
             }
             tracing::warn!(partition = %self, from, log_end, copy = %copy.display(),
                 "truncating for a failback; read the copy with `vltava log dump`, then delete it");
         }
-        if target < common_end && self.log_start() < log_end {
-            // The source has these records too, so an incomplete copy is enough.
-            directory.keep_copy(&self.log, self.log_start(), Truncation::Refetched)?;
-        }
+        Ok(true)
+    }
+
+    fn truncate_for_failback(&self, directory: &Arc<LogDirectory>, target: Offset) -> Result<(), StorageError> {
         let truncated = self.log.truncate_to(target);
         self.note_truncation(directory);
         self.log.record_end();

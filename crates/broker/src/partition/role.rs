@@ -75,10 +75,16 @@ impl Partition {
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
         let released = self.begin_uploads(view.epoch, view.is_recovering).unwrap_or(end);
+        let epoch = view.epoch;
         let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
         *role = Role::Leader(term, Box::new(leader));
-        drop((role, gate));
+        drop(role);
+        let has_grown = self.seal_if_missed(epoch);
+        drop(gate);
         self.change_leader(|leader| Some(leader.high_watermark()));
+        if has_grown {
+            self.log_has_grown(&super::Precedence::default());
+        }
         if self.is_diskless() {
             self.resume_uploads();
         }

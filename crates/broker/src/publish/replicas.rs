@@ -125,7 +125,7 @@ impl ReplicaPublisher {
     fn update_mirrored(&self, changes: &Changes, image: &ClusterImage) {
         let changed = changes.configs.iter().filter(|it| it.kind == metadata::image::mirror::RESOURCE_TYPE);
         for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
-            let state = image.read_only_topic(topic.name());
+            let state = image.mirrored_topic(topic.name());
             topic.partitions().iter().for_each(|partition| partition.set_mirrored(state.clone()));
         }
     }
@@ -324,7 +324,10 @@ impl ReplicaPublisher {
 
     /// Topics follow their own settings, and all of them the broker's.
     fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
-        let own = changes.configs.iter().filter(|it| it.kind == ResourceType::TOPIC);
+        // Retention also depends on the state of a mirrored topic, and on the settings of its mirror.
+        use metadata::image::mirror::{RESOURCE_TYPE, settings_resource};
+        let own = changes.configs.iter().filter(|it| it.kind == ResourceType::TOPIC || it.kind == RESOURCE_TYPE);
+        let all = all || image.mirrors().any(|(name, _)| changes.configs.contains(&settings_resource(name)));
         let topics = match all {
             true => self.partitions.topics(),
             false => own.filter_map(|it| self.partitions.topic(&it.name)).collect(),

@@ -67,13 +67,14 @@ impl TopicConfig {
             expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
-        let options_of_log = log_options(&options, &producers, settings, memory);
+        let mut options_of_log = log_options(&options, &producers, settings, memory);
+        crate::mirrors::defer_retention(image, topic, &mut options_of_log);
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
             tier: TierRules::of(&options, config::RemoteOptions::resolve(&set, |name| layers.value(name))),
             allows_unclean_election: options.unclean_leader_election_enable,
-            mirrored: image.read_only_topic(topic),
+            mirrored: image.mirrored_topic(topic),
             throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),
             throttled_as_follower: Throttled::of(&options.follower_replication_throttled_replicas, settings.node_id()),
         }

@@ -90,6 +90,7 @@ impl Leader<'_> {
         }
         // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
         let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
+        let stable_end = stable_end.min(self.partition.compactable_end());
         let dirty =
             plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
         let Some(dirty) = dirty else { return Ok(false) };

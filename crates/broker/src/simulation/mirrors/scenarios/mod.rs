@@ -1,5 +1,7 @@
 //! Directed runs of a mirror: what follows the source, what stops a topic, and the way back.
 
+mod losses;
+
 use metadata::ConfigResource;
 use wire::{
     CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
@@ -127,6 +129,21 @@ impl World {
                 client.back_off().await;
             }
         });
+    }
+
+    /// For a world whose leaders are not observed, where an ordinary client would discard the response.
+    fn offset_at_any_broker(&mut self, group: &str) -> Offset {
+        let (network, brokers) = (self.network.clone(), self.shape.brokers.clone());
+        let request = wire::OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+        self.complete(async move {
+            for broker in brokers {
+                let mut connection = Connection::open(&network, broker, "admin", Random::seeded(0)).unwrap();
+                if let Some(topic) = connection.ask(5, &request).await.unwrap().topics.first() {
+                    return topic.partitions[0].committed_offset;
+                }
+            }
+            -1
+        })
     }
 
     /// Writes each value into a segment of its own, if the topic is compacted.
@@ -393,7 +410,7 @@ fn failback_saves_and_truncates_on_every_replica_and_rewinds_groups() {
         assert_eq!(old.append(TOPIC, Some((7, 0)), "home"), Ok(6));
         old.wait_for("P11: the replicas differ", WAIT_MS, |world| world.unsettled(true).is_none());
         assert_eq!(
-            (old.values(), old.group_offset("g", TOPIC)),
+            (old.values(), old.offset_at_any_broker("g")),
             (["a", "b", "c", "new", "home"].map(String::from).to_vec(), 3)
         );
         let expected = bytes(&old.leader(TOPIC, 0), 0, 7);

@@ -1,0 +1,154 @@
+//! Runs in which a switch, a late config or the way back could lose records, or make a group skip them.
+
+use super::*;
+
+impl Pair {
+    /// Fails over, and returns the request for the way back.
+    fn turn_back(&self, settings: &[(&str, &str)]) -> MirrorRequest {
+        self.run("failover");
+        self.run("delete");
+        // The truncation of committed records is intended.
+        self.source().misformatted.insert(1);
+        MirrorRequest { truncate: true, ..self.target().creation(BACK, settings) }
+    }
+}
+
+impl World {
+    fn until_blocked(&mut self, request: &MirrorRequest, reason: &str) {
+        self.until(request, |it| it.blockers.iter().any(|it| it.contains(reason)));
+    }
+
+    /// Appends without a transaction coordinator.
+    fn append_batch(&mut self, builder: BatchBuilder) {
+        let (leader, batch) = (self.leader(TOPIC, 0), builder.build().unwrap());
+        self.complete(
+            async move { leader.append_own(None, &batch, storage::Origin::Replication, None).map(drop).unwrap() },
+        );
+    }
+}
+
+#[test]
+fn unclean_leader_that_missed_the_switch_forgets_the_producers_of_the_source() {
+    let pair = pair_of(&single(), &shape(1), &[]).copy(&[]);
+    pair.target().reassign(&[A, B]);
+    pair.target().stop(B);
+    pair.run("failover");
+    pair.run("delete");
+    let mut target = pair.target();
+    target.stop(A);
+    target.invariants.forget_records(TOPIC, 3);
+    target.restart(B);
+    target.force_elections();
+    assert_eq!(target.append(TOPIC, Some((7, 0)), "new"), Ok(4));
+    target.stop(B);
+    target.restart(B);
+    assert_eq!(target.append(TOPIC, Some((7, 0)), "new"), Ok(4), "the next election keeps the new producer");
+}
+
+#[test]
+fn offsets_of_a_diverged_source_are_not_copied() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[("client.id", OLD_PROTOCOL)]);
+    pair.source().commit_offset("g", 1);
+    pair.source().run_for(3_000);
+    pair.target().kill(1);
+    pair.source().delete_topic();
+    pair.source().create_topic(TOPIC, &[]);
+    pair.source().append_each(&["1", "2", "3", "4"]);
+    pair.source().commit_offset("g", 4);
+    pair.target().restart(1);
+    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed");
+    assert!(pair.run("failover").notes.iter().any(|it| it.contains("than its lag shows")));
+    assert_eq!(pair.target().group_offset("g", TOPIC), 1);
+}
+
+#[test]
+fn copy_is_compacted_only_if_the_source_still_compacts() {
+    for policy in ["delete", "compact"] {
+        let pair = pair_of(&single(), &single(), COMPACT).copy(&[("sync.interval.ms", "8000")]);
+        pair.source().set_topic_config("cleanup.policy", policy);
+        pair.source().append_each(&["d", "e", "f"]);
+        assert!(!pair.target().machine(1).compact());
+        pair.target().run_for(9_000);
+        pair.target().machine(1).compact();
+        assert_eq!(pair.target().values().len() == 6, policy == "delete");
+    }
+}
+
+#[test]
+fn copied_retention_applies_only_after_the_switch() {
+    let pair = pair_of(&single(), &single(), &[("retention.ms", "5000")]).copy(&[("sync.interval.ms", "60000")]);
+    pair.source().set_topic_config("retention.ms", "900000");
+    pair.target().run_for(6_000);
+    pair.target().machine(1).maintain();
+    pair.run("promote");
+    assert_eq!(pair.target().values(), ["a", "b", "c"]);
+    assert_eq!(pair.target().leader(TOPIC, 0).log().options().retention_ms, 900_000);
+}
+
+#[test]
+fn delete_retention_that_was_lowered_during_a_pause_fails_the_topic() {
+    let pair = pair_of(&single(), &single(), &COMPACT[..3]).copy(&[("sync.interval.ms", "60000")]);
+    pair.run("pause");
+    pair.source().set_topic_config("delete.retention.ms", "500");
+    pair.source().append_each(&["d", "e", "f"]);
+    assert!(pair.source().machine(1).compact());
+    pair.run("resume");
+    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains("delete.retention.ms"));
+}
+
+#[test]
+fn group_that_was_deleted_at_the_source_blocks_a_promotion() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    pair.source().commit_offset("g", 2);
+    pair.source().run_for(3_000);
+    let deletion = wire::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() };
+    pair.source().call(2, deletion.clone());
+    pair.target().until_blocked(&action(FORTH, "promote"), "group g has offsets of t here that the source lacks");
+    pair.target().call(2, deletion);
+    pair.run("promote");
+}
+
+#[test]
+fn failback_takes_the_lower_offsets_of_the_standby() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    let request = pair.turn_back(&[]);
+    pair.source().commit_offset("g", 3);
+    pair.target().commit_offset("g", 1);
+    pair.source().until_done(&request);
+    pair.source().until_done(&action(BACK, "promote"));
+    assert_eq!(pair.source().offset_at_any_broker("g"), 1);
+}
+
+#[test]
+fn failback_keeps_history_that_the_standby_has_deleted() {
+    let pair = pair_of(&single(), &single(), &[("retention.ms", "-1")]).copy(&[]);
+    let request = pair.turn_back(&[]);
+    pair.target().delete_before(2);
+    pair.source().until_blocked(&request, "2 old records");
+    pair.target().set_topic_config("retention.ms", "600000");
+    pair.source().until_blocked(&request, "retention.ms=600000 would delete");
+    let request =
+        pair.target().creation(BACK, &[("log.start.follow", "false"), ("topic.properties.exclude", "retention.ms")]);
+    pair.source().until_done(&request);
+    pair.source().until_done(&action(BACK, "promote"));
+    assert_eq!(pair.source().values(), ["a", "b", "c"]);
+    assert_eq!(pair.source().leader(TOPIC, 0).log().options().retention_ms, -1);
+}
+
+#[test]
+fn failback_waits_for_an_open_transaction_and_saves_its_records() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    let (mut records, now_ms) = (BatchBuilder::new(0).producer(8, 0, 0).transactional(), pair.source().clock.now_ms());
+    records.append(now_ms, None, Some(&[b'x'; 5_000][..]), &[]);
+    pair.source().append_batch(records);
+    pair.target().until_topic(FORTH, TOPIC, |it| it.partitions[0].end_offset == 4);
+    let request = pair.turn_back(&[]);
+    let mut old = pair.source();
+    old.until_blocked(&request, "open transaction");
+    let marker = batch::EndTransactionMarker { committed: true, coordinator_epoch: 0 };
+    old.append_batch(BatchBuilder::end_transaction(8, 0, now_ms, marker));
+    assert!(old.until_done(&request).notes.iter().any(|it| it.contains("may have committed here")));
+    old.until_done(&action(BACK, "promote"));
+    let copies = old.machine(1).node().unwrap().directories.at(0).unwrap().strays().unwrap();
+    assert!(copies.len() == 2 && copies.iter().any(|it| it.bytes > 5_000));
+}
