@@ -48,7 +48,9 @@ impl Partition {
             let gate = self.write_gate.lock();
             self.mirroring.is_read_only.store(topic.is_some(), Ordering::Relaxed);
             *self.mirroring.topic.lock() = topic;
-            self.set_compactable_end(0);
+            if self.mirrored_in(TopicState::Mirroring).is_none() {
+                self.set_compactable_end(0);
+            }
             let has_grown = self.is_leader() && self.seal_if_missed(self.leader_epoch());
             drop(gate);
             if has_grown {

@@ -83,7 +83,7 @@ impl Partition {
         drop(gate);
         self.change_leader(|leader| Some(leader.high_watermark()));
         if has_grown {
-            self.log_has_grown(&super::Precedence::default());
+            self.log_has_grown(&Precedence::default());
         }
         if self.is_diskless() {
             self.resume_uploads();
