@@ -57,7 +57,8 @@ impl Leader<'_> {
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
     fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
         let offset = self.partition.tier().unreadable.lock().take()?;
-        if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end() {
+        if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end()
+        {
             return None;
         }
         self.next_repair = tasks::now() + REPAIR_INTERVAL;

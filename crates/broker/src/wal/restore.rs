@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use config::Settings;
 use groups::GroupRecord;
-use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use metadata::ClusterImage;
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;

@@ -276,7 +276,8 @@ impl Task {
         if let Some(header) = record.headers.iter().find(|header| header.key == WRITER_HEADER) {
             self.current.writer = header.value.as_ref().and_then(|value| serde_json::from_slice(value).ok());
             let cluster = record.headers.iter().find(|header| header.key == CLUSTER_HEADER);
-            self.current.writer_cluster = cluster.and_then(|it| Some(String::from_utf8_lossy(it.value.as_ref()?).into()));
+            self.current.writer_cluster =
+                cluster.and_then(|it| Some(String::from_utf8_lossy(it.value.as_ref()?).into()));
         }
         if let Err(error) = Arc::make_mut(&mut self.current.state).load(decoded, record.timestamp_ms) {
             tracing::warn!(topic = self.config.topic, offset = record.offset, error, "skipped an invalid record");

@@ -80,10 +80,7 @@ impl Contents {
         let (plan, committed) = (self.plan(replica), replica.high_watermark());
         // A late PUT or a new leader can put back an older log start offset.
         let has_gap = plan.gaps.iter().any(|it| it.end > plan.offsets.start || replica.topic_name() != "scrap");
-        assert!(
-            plan.offsets.end >= committed && !has_gap,
-            "W1: {replica} has committed {committed}: {plan:?}"
-        );
+        assert!(plan.offsets.end >= committed && !has_gap, "W1: {replica} has committed {committed}: {plan:?}");
         for piece in plan.pieces.iter().filter(|it| (replica.local_start()..committed).contains(&it.offsets.start)) {
             let (reference, offsets) = (piece.section.reference, piece.offsets.start..piece.offsets.end.min(committed));
             let stored = self.objects[&reference.object.to_string()]

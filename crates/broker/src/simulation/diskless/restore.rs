@@ -157,7 +157,9 @@ fn missing_or_corrupt_segments_and_backups_are_a_loss_and_deleted_records_are_no
     }
     assert!(is_loss(&mut world));
     before.iter().for_each(|(name, bytes)| world.bucket.insert(name, bytes.clone()));
-    for (name, bytes) in before.iter().filter(|it| it.0.contains("/0/00000000000000000001-") || it.0.contains("/marks/")) {
+    for (name, bytes) in
+        before.iter().filter(|it| it.0.contains("/0/00000000000000000001-") || it.0.contains("/marks/"))
+    {
         world.bucket.insert(name, bytes.slice(1..));
         assert!(is_loss(&mut world), "{name}");
         world.bucket.insert(name, bytes.clone());
