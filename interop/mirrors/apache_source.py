@@ -78,7 +78,11 @@ def read_with_librdkafka(nodes: Cluster, count: int) -> list[str]:
     consumer = Consumer(nodes.client_settings | {"group.id": "librdkafka", "auto.offset.reset": "earliest"})
     with contextlib.closing(consumer):
         consumer.subscribe(["orders"])
-        return [(message.value() or b"").decode() for message in consumer.consume(count, TIMEOUT_SECONDS)]
+        # With consume(), a group can miss records of a transactional topic even within one cluster.
+        values: list[str] = []
+        while len(values) < count and (message := consumer.poll(TIMEOUT_SECONDS)) is not None:
+            values.append((message.value() or b"").decode())
+        return values
 
 
 def read_with_java(nodes: Cluster, count: int) -> list[str]:
