@@ -75,13 +75,15 @@ def keep_writing(nodes: Cluster, committed: list[str], stop: threading.Event) ->
 
 
 def read_with_librdkafka(nodes: Cluster, count: int) -> list[str]:
-    consumer = Consumer(nodes.client_settings | {"group.id": "librdkafka", "auto.offset.reset": "earliest"})
+    # On a transactional topic, the automatic commit of close() can pass records that were only prefetched.
+    consumer = Consumer(nodes.client_settings | {"group.id": "librdkafka", "auto.offset.reset": "earliest",
+                                                 "enable.auto.commit": False})
     with contextlib.closing(consumer):
         consumer.subscribe(["orders"])
-        # With consume(), a group can miss records of a transactional topic even within one cluster.
         values: list[str] = []
         while len(values) < count and (message := consumer.poll(TIMEOUT_SECONDS)) is not None:
             values.append((message.value() or b"").decode())
+        consumer.commit(asynchronous=False)
         return values
 
 
