@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use connect_api::{Config, Error, Result, SinkRecord, TaskHost};
+use connect_api::{Config, Error, Result, SinkOffsets, SinkRecord, TaskHost};
 use serde_json::Value;
 
 use super::document::{Operation, Version};
@@ -20,8 +20,8 @@ const MALFORMED: [&str; 7] = [
     "mapper_exception",
 ];
 
-/// Operations that need no retry, in order. One with a version conflict has the document's version.
-type Results<'a> = Vec<(Operation<'a>, Option<i64>)>;
+/// Operations that need no retry, in order. The flag is set if the document is from a higher offset.
+type Results<'a> = Vec<(Operation<'a>, bool)>;
 
 pub(super) struct Writer {
     pub server: Server,
@@ -44,19 +44,24 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends a lane's operations in order.
-    pub(super) async fn send<'a>(&self, mut lane: VecDeque<Operation<'a>>) -> Result<Results<'a>> {
+    /// Sends a lane's operations in the order of each document. `start` has the first offsets of their batch.
+    pub(super) async fn send<'a>(&self, mut lane: VecDeque<Operation<'a>>, start: &SinkOffsets) -> Result<Results<'a>> {
         let mut results = Vec::new();
         let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
         let (mut limit, mut retries) = (self.config.count("batch.size"), 0);
+        let is_conditional = lane.iter().any(Operation::is_conditional);
         while !lane.is_empty() {
+            let ready = if is_conditional { move_first_of_each_id_to_front(&mut lane) } else { lane.len() };
             let (mut body, mut count) = (Vec::new(), 0);
-            while count < limit.min(lane.len()) && body.len() < max_bytes {
+            while count < limit.min(ready) && body.len() < max_bytes {
                 lane[count].write(&mut body);
                 count += 1;
             }
-            let is_unversioned = lane.iter().take(count).any(Operation::is_unversioned);
-            let response = self.server.bulk(body, is_unversioned).await?;
+            if lane.iter().take(count).any(|it| matches!(it.version, Version::Present(..) | Version::Absent(_))) {
+                // This fails if another task has taken the partitions, whose writes the read may have seen.
+                self.host.commit(start.clone()).await?;
+            }
+            let response = self.server.bulk(body, is_conditional).await?;
             let items = match is_malformed(&response) {
                 // The server has rejected the whole request, and does not say for which document.
                 true if count > 1 => {
@@ -88,21 +93,26 @@ impl Writer {
         results: &mut Results<'a>,
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
         let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
-        for (operation, item) in sent {
+        for (mut operation, item) in sent {
+            if let Some(version) = next_condition(operation.version, &item)? {
+                if matches!(operation.version, Version::Present(..)) {
+                    cause = Some(item.describe());
+                }
+                operation.version = version;
+                again.push(operation);
+                continue;
+            }
             let is_ordered_by_server = operation.action == "create" || matches!(operation.version, Version::Header(_));
             let is_absent = operation.action == "delete" && item.status == 404;
-            let has_offset = matches!(operation.version, Version::Offset | Version::Stored(_));
-            let conflict = (has_offset && item.status == 409).then(|| stored_version(&item)).flatten();
-            if item.is_success() || is_absent || conflict.is_some() {
+            let is_conflict = operation.version == Version::Offset && item.status == 409;
+            if item.is_success() || is_absent || is_conflict {
                 if is_ordered_by_server || operation.id.as_ref().is_none_or(|id| !repeated.contains(id)) {
-                    results.push((operation, conflict));
+                    results.push((operation, is_conflict));
                     continue;
                 }
             } else if is_malformed(&item) {
                 let is_tolerated = self.config.text("behavior.on.malformed.documents") != "fail";
                 self.reject(operation.record, Error::data(item.describe()), is_tolerated).await?;
-                // An invalid record ends its own wait, but not that of an earlier one.
-                results.extend(matches!(operation.version, Version::Stored(_)).then_some((operation, None)));
                 continue;
             } else if item.status == 409 && is_ordered_by_server {
                 self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
@@ -117,6 +127,34 @@ impl Writer {
         }
         Ok((again, cause))
     }
+}
+
+/// Returns their number. The condition of a document's next operation depends on the result of the first.
+fn move_first_of_each_id_to_front(lane: &mut VecDeque<Operation<'_>>) -> usize {
+    let mut seen = HashSet::new();
+    let (first, later): (Vec<_>, Vec<_>) = lane.drain(..).partition(|it| seen.insert(it.id.clone()));
+    lane.extend(first.into_iter().chain(later));
+    seen.len()
+}
+
+/// The next step of a conditional write: the write after a read, or another read after a conflict.
+fn next_condition(sent: Version, item: &Response) -> Result<Option<Version>> {
+    let is_missing = item.error_type() == "document_missing_exception";
+    let next = match sent {
+        Version::Unread(version) if is_missing => Some(Version::Absent(version)),
+        Version::Unread(_) if item.is_success() => {
+            let found = item.body["_seq_no"].as_u64().zip(item.body["_primary_term"].as_u64());
+            found.map(|(number, term)| Version::Present(number, term))
+        }
+        Version::Present(..) if is_missing || item.status == 409 => Some(Version::Unread(0)),
+        // Only a conflict shows the version of a deleted document.
+        Version::Absent(version) if item.status == 409 => {
+            stored_version(item).filter(|it| *it >= version).and_then(|it| it.checked_add(1)).map(Version::Unread)
+        }
+        _ => return Ok(None),
+    };
+    let message = "the response lacks a document's version; upgrade the server, or use inserts without `overwrite`";
+    next.map(Some).ok_or_else(|| Error::failed(message))
 }
 
 fn stored_version(conflict: &Response) -> Option<i64> {

@@ -1,79 +1,83 @@
-//! Records whose document has a version above their offset.
+//! Records whose document has a version above their offset. They are never written.
 //!
-//! In a replay, the record that wrote this version follows, and the index must not go back. After a topic was recreated
-//! or gained partitions, none follows, and the record must not be lost. So it waits, uncommitted, for a later record
-//! of its key. If none comes, it overwrites the document.
+//! In a replay, the record that wrote this version follows in the same partition. After a topic was recreated or gained
+//! partitions, none follows. So the offset stays uncommitted until a later record of the key is written, and the task
+//! fails if none comes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use connect_api::{CommittedOffset, SinkOffsets, SinkRecord, TaskHost, Text, TopicPartition};
+use connect_api::{CommittedOffset, Config, Error, Result, SinkOffsets, Text, TopicPartition};
 use tokio::time::Instant;
 
 use super::document::Operation;
 
-/// Without records for this long, a replay is over.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_WAIT: Duration = Duration::from_secs(30);
-/// A waiting record keeps its fetch's buffer, so this limits the input that it may wait for.
-const MAX_INPUT_BYTES: u64 = 64 << 20;
-const RECORD_OVERHEAD_BYTES: usize = 256;
+/// Without records for this long, a replay is over. A longer wait with records gets a warning.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_WAITING_KEYS: usize = 200_000;
 
-#[derive(Clone)]
-pub(super) struct Conflict {
-    pub record: SinkRecord,
-    pub index: Text,
-    pub stored_version: i64,
-    /// The time and the amount of input at which the wait ends.
-    until: (Instant, u64),
-}
+/// An index and an id.
+type Document = (Text, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Conflicts {
-    waiting: HashMap<(Text, Option<String>), Conflict>,
-    input_bytes: u64,
+    /// The offset of each document's first conflict.
+    waiting: BTreeMap<TopicPartition, HashMap<Document, i64>>,
+    warn_at: Option<Instant>,
+    /// A deadline, because the worker calls `wake_after` again after each commit.
+    idle_at: Option<Instant>,
 }
 
 impl Conflicts {
-    /// Takes the result of an operation: a success, or a conflict with a stored version.
-    pub(super) fn note(&mut self, operation: Operation<'_>, conflict: Option<i64>, host: &dyn TaskHost) {
-        let Operation { record, index, id, .. } = operation;
-        let key = (index.clone(), id);
-        let earlier = self.waiting.remove(&key);
-        if let Some(earlier) = earlier.as_ref().filter(|it| it.record.origin.offset != record.origin.offset) {
-            host.skip(&earlier.record, "the document has a higher version, and a later record of the key follows");
-        }
-        if let Some(stored_version) = conflict {
-            let until = earlier.map_or((Instant::now() + MAX_WAIT, self.input_bytes + MAX_INPUT_BYTES), |it| it.until);
-            self.waiting.insert(key, Conflict { record: record.clone(), index, stored_version, until });
+    /// Takes the result of an operation: a success or a conflict.
+    pub(super) fn note(&mut self, operation: Operation<'_>, is_conflict: bool) {
+        let (origin, document) = (&operation.record.origin, (operation.index, operation.id));
+        if is_conflict {
+            self.waiting.entry(origin.partition.clone()).or_default().entry(document).or_insert(origin.offset);
+        } else if let Some(documents) = self.waiting.get_mut(&origin.partition) {
+            documents.remove(&document);
         }
     }
 
-    /// Those whose wait is over after this batch. An empty batch means that the topics are idle.
-    pub(super) fn due(&mut self, batch: &[SinkRecord]) -> Vec<Conflict> {
-        for SinkRecord { origin, .. } in batch {
-            self.input_bytes += (origin.value.as_ref().map_or(0, |value| value.len()) + RECORD_OVERHEAD_BYTES) as u64;
+    /// Fails if the conflicts cannot wait any longer.
+    pub(super) fn check(&mut self, is_idle: bool, config: &Config) -> Result<()> {
+        self.waiting.retain(|_, documents| !documents.is_empty());
+        let Some(TopicPartition { topic, partition }) = self.waiting.keys().next() else {
+            self.warn_at = None;
+            return Ok(());
+        };
+        let message = format!(
+            "records of {topic}-{partition} are not written, because their documents are from higher offsets. If the \
+             topic was recreated, gained partitions or shares the index, copy it into a new index, or set \
+             `behavior.on.version.conflict=overwrite`. If this is a replay, set it to `ignore`"
+        );
+        if is_idle || self.waiting.values().map(HashMap::len).sum::<usize>() > MAX_WAITING_KEYS {
+            return Err(Error::failed(message));
         }
-        let now = Instant::now();
-        let is_due = |it: &&Conflict| batch.is_empty() || now >= it.until.0 || self.input_bytes >= it.until.1;
-        self.waiting.values().filter(is_due).cloned().collect()
+        self.idle_at = Some(Instant::now() + TIMEOUT);
+        if *self.warn_at.get_or_insert_with(|| Instant::now() + TIMEOUT) <= Instant::now() {
+            config.warnings().warn(super::keys::CONFLICTS, message);
+        }
+        Ok(())
     }
 
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
-        self.waiting.retain(|_, it| !partitions.contains(&it.record.origin.partition));
+        self.waiting.retain(|partition, _| !partitions.contains(partition));
     }
 
-    /// Lowers offsets to the first waiting record of their partitions.
+    /// Lowers offsets to the first conflict of their partitions.
     pub(super) fn limit(&self, mut offsets: SinkOffsets) -> SinkOffsets {
-        for Conflict { record: SinkRecord { origin, .. }, .. } in self.waiting.values() {
-            if offsets.get(&origin.partition).is_none_or(|it| it.offset > origin.offset) {
-                offsets.insert(origin.partition.clone(), CommittedOffset::new(origin.offset));
+        for (partition, documents) in &self.waiting {
+            if let Some(&first) = documents.values().min()
+                && offsets.get(partition).is_none_or(|it| it.offset > first)
+            {
+                offsets.insert(partition.clone(), CommittedOffset::new(first));
             }
         }
         offsets
     }
 
     pub(super) fn wake_after(&self) -> Option<Duration> {
-        (!self.waiting.is_empty()).then_some(IDLE_TIMEOUT)
+        self.idle_at.filter(|_| !self.waiting.is_empty()).map(|at| at.saturating_duration_since(Instant::now()))
     }
 }

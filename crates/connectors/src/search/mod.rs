@@ -17,14 +17,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use connect_api::{
-    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result, SinkOffsets,
-    SinkRecord, SinkTask, Task, TaskContext, TopicPartition, async_trait,
+    CommittedOffset, Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, ErrorKind, Result,
+    SinkOffsets, SinkRecord, SinkTask, Task, TaskContext, TopicPartition, async_trait,
 };
 use futures_util::future::join_all;
 
 use bulk::Writer;
 use conflicts::Conflicts;
-use document::{Encoder, Operation, Version};
+use document::{Encoder, Operation};
 use indices::Indices;
 use server::Server;
 
@@ -74,31 +74,24 @@ struct SearchTask {
 }
 
 impl SearchTask {
-    async fn send(&mut self, lanes: Vec<Vec<Operation<'_>>>) -> Result<()> {
-        let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into())).collect();
+    async fn send(&mut self, lanes: Vec<Vec<Operation<'_>>>, records: &[SinkRecord]) -> Result<()> {
+        let mut start = SinkOffsets::new();
+        if lanes.iter().flatten().any(Operation::is_conditional) {
+            for SinkRecord { origin, .. } in records {
+                start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
+            }
+        }
+        let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
+        let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
         for results in join_all(sending).await {
-            for (operation, conflict) in results? {
-                self.conflicts.note(operation, conflict, &*self.writer.host);
+            for (operation, is_conflict) in results? {
+                if is_conflict {
+                    self.writer.host.skip(operation.record, "the document is from a higher offset");
+                }
+                self.conflicts.note(operation, is_conflict && waits);
             }
         }
         Ok(())
-    }
-
-    async fn resolve_conflicts(&mut self, batch: &[SinkRecord]) -> Result<()> {
-        let (due, mut lane) = (self.conflicts.due(batch), Vec::new());
-        if due.is_empty() {
-            return Ok(());
-        }
-        // This fails if another task has taken the partitions and written those documents.
-        self.writer.host.commit(self.conflicts.limit(SinkOffsets::new())).await?;
-        let message = "a record replaced a document from a higher offset, as in a long replay or after a topic was \
-            recreated or gained partitions; such writes are delayed until you use a new index";
-        self.writer.config.warnings().warn("write.method (version)", message);
-        for conflict in &due {
-            let operation = self.encoder.encode(conflict.index.clone(), &conflict.record)?;
-            lane.push(Operation { version: Version::Stored(conflict.stored_version), ..operation });
-        }
-        self.send(vec![lane]).await
     }
 }
 
@@ -125,8 +118,8 @@ impl SinkTask for SearchTask {
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
-        self.send(lanes).await?;
-        self.resolve_conflicts(records).await
+        self.send(lanes, records).await?;
+        self.conflicts.check(records.is_empty(), &self.writer.config)
     }
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {

@@ -9,19 +9,19 @@ use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use reqwest::{Client, Method, Proxy, Url};
 use serde_json::Value;
 
+use super::keys::NULLS;
 use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
 const URL: &str = "connection.url";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
-/// The least timeout of a request without versions. The server still executes one that the client has given up.
-const UNVERSIONED_TIMEOUT: Duration = Duration::from_secs(180);
+const BULK_FIELDS: &str = "error,items.*.status,items.*.error";
+const CONDITIONAL_BULK_FIELDS: &str = "error,items.*.status,items.*.error,items.*._seq_no,items.*._primary_term";
 
 pub(super) struct Server {
     config: Config,
     client: Client,
-    timeout: Duration,
     urls: Vec<Url>,
     next_url: AtomicUsize,
 }
@@ -99,15 +99,16 @@ impl Server {
         let builder =
             http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
         let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
-        Ok(Server { config: config.clone(), client, timeout: connect + read, urls, next_url: AtomicUsize::new(0) })
+        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0) })
     }
 
     pub(super) async fn call(&self, method: Method, path: &[&str], body: Vec<u8>) -> Result<Response> {
-        self.request(method, path, body, false).await
+        self.request(method, path, body, None).await
     }
 
-    pub(super) async fn bulk(&self, body: Vec<u8>, is_unversioned: bool) -> Result<Response> {
-        self.request(Method::POST, &["_bulk"], body, is_unversioned).await
+    pub(super) async fn bulk(&self, body: Vec<u8>, is_conditional: bool) -> Result<Response> {
+        let fields = if is_conditional { CONDITIONAL_BULK_FIELDS } else { BULK_FIELDS };
+        self.request(Method::POST, &["_bulk"], body, Some(fields)).await
     }
 
     /// Returns the first response that a retry would not change.
@@ -116,7 +117,7 @@ impl Server {
         method: Method,
         path: &[&str],
         mut body: Vec<u8>,
-        is_unversioned: bool,
+        fields: Option<&str>,
     ) -> Result<Response> {
         let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
         if is_compressed {
@@ -125,25 +126,22 @@ impl Server {
         }
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
         loop {
-            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path));
+            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, fields));
             if let Some(user) = self.config.get("connection.username") {
                 request = request.basic_auth(user, self.config.get("connection.password"));
             }
             if is_compressed {
                 request = request.header(CONTENT_ENCODING, "gzip");
             }
-            if is_unversioned {
-                request = request.timeout(self.timeout.max(UNVERSIONED_TIMEOUT));
-            }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
             let may_still_run = match &outcome {
                 Ok(response) => matches!(response.status, 502 | 504),
                 Err(error) => !matches!(error, http_client::Error::Request(error) if error.is_connect()),
             };
-            if is_unversioned && may_still_run {
-                let message = "a request without versions got no result and is sent again. If the server executes the \
-                    first one late, it restores older values; reset the offsets to repair that";
-                self.config.warnings().warn("write.method (retry)", message);
+            if may_still_run && path == ["_bulk"] && self.config.text(NULLS) == "delete" {
+                let message = "a request got no result. If the server executes it more than `index.gc_deletes` after a \
+                    later delete, the deleted document returns; keep that index setting above the longest delay";
+                self.config.warnings().warn("read.timeout.ms", message);
             }
             let cause = match outcome {
                 Ok(response) if response.is_retriable() => response.describe(),
@@ -154,13 +152,13 @@ impl Server {
         }
     }
 
-    fn url(&self, turn: usize, path: &[&str]) -> Url {
+    fn url(&self, turn: usize, path: &[&str], fields: Option<&str>) -> Url {
         let mut url = self.urls[turn % self.urls.len()].clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
-        if path == ["_bulk"] {
-            url.query_pairs_mut().append_pair("filter_path", "error,items.*.status,items.*.error");
+        if let Some(fields) = fields {
+            url.query_pairs_mut().append_pair("filter_path", fields);
         }
         url
     }

@@ -1,7 +1,7 @@
 //! The search sink against OpenSearch.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use axum::http::{Method, StatusCode, Uri};
 use connect_api::testing::TestHost;
@@ -43,11 +43,13 @@ async fn flaky_bulk(server: &OpenSearch, random: &Random, body: &str) -> (Status
     (status, json!({"items": Vec::from_iter(passes.into_iter().map(item))}).to_string())
 }
 
-async fn flaky_proxy(server: OpenSearch, random: Random) -> String {
+/// It adds the body of each bulk request to `sent`.
+async fn flaky_proxy(server: OpenSearch, random: Random, sent: Arc<Mutex<Vec<String>>>) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let router = axum::Router::new().fallback(move |method: Method, uri: Uri, body: String| async move {
         if uri.path() == "/_bulk" {
+            sent.lock().unwrap().push(body.clone());
             return flaky_bulk(&server, &random, &body).await;
         }
         let (status, body) = server.request(method, uri.path(), body).await;
@@ -57,18 +59,21 @@ async fn flaky_proxy(server: OpenSearch, random: Random) -> String {
     url
 }
 
-/// Writes, deletes and bad documents, with replays and a recreated topic. Each key ends with its last valid record.
+/// Writes, deletes and bad documents, with replays, late requests and a recreated topic.
+/// Each key ends with its last valid record.
 async fn index_equals_the_topic(seed: u64) {
     let Some(server) = OpenSearch::get().await else { return };
     let (random, topic) = (Random::seeded(seed), format!("Copy-{seed}"));
-    let url = flaky_proxy(server.clone(), Random::seeded(!seed)).await;
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let url = flaky_proxy(server.clone(), Random::seeded(!seed), sent.clone()).await;
     let method = ["insert", "upsert"][seed as usize % 2];
     let config =
         [("write.method", method), ("max.retries", "99"), ("retry.backoff.ms", "0"), ("max.in.flight.requests", "2")];
     // The server forgets the version of a deleted document after this time.
     server.call(Method::PUT, &format!("/copy-{seed}"), json!({"settings": {"gc_deletes": "1h"}})).await;
     let mut expected = BTreeMap::new();
-    for first_offset in [1000, 0] {
+    for (first_offset, on_conflict) in [(1000, "fail"), (0, "overwrite")] {
+        let config = [&config[..], &[("behavior.on.version.conflict", on_conflict)]].concat();
         let (mut batch, mut invalid) = (Vec::new(), Vec::new());
         for offset in first_offset..first_offset + 60 {
             let (key, document) = (format!("k\"/{}", random.next_u64() % 12), json!({"n": random.next_u64() as i64}));
@@ -96,10 +101,11 @@ async fn index_equals_the_topic(seed: u64) {
                 assert_eq!(server.documents(&topic.to_lowercase()).await, expected, "a replay went back, seed {seed}");
             }
             task.put(rest).await.unwrap();
-            let has_conflicts = method == "insert" && first_offset == 0;
-            assert_eq!(task.flush(BTreeMap::new()).await.unwrap().len(), usize::from(has_conflicts), "seed {seed}");
+            assert!(task.flush(BTreeMap::new()).await.unwrap().is_empty(), "seed {seed}");
             task.put(&[]).await.unwrap();
-            assert_eq!(host.warnings().messages().contains_key("write.method (version)"), has_conflicts);
+            // Every request arrives once more, the oldest last.
+            let late: String = sent.lock().unwrap().drain(..).rev().collect();
+            assert!(server.request(Method::POST, "/_bulk", late).await.0.is_success());
             let mut found = rejected(&host);
             found.sort_unstable();
             invalid.retain(|offset| *offset >= replayed[0].origin.offset);
@@ -121,6 +127,44 @@ async fn index_equals_the_topic_for_many_seeds() {
     for seed in 2..20 {
         index_equals_the_topic(seed).await;
     }
+}
+
+#[tokio::test]
+async fn unexplained_conflict_fails_the_task_and_changes_nothing() {
+    let Some(server) = OpenSearch::get().await else { return };
+    server.call(Method::PUT, "/replay", json!({"settings": {"gc_deletes": "1h"}})).await;
+    let values = [(1, plain(r#"{"n":0}"#)), (2, plain("{}")), (1, plain(r#"{"n":2}"#)), (2, Data::NULL)];
+    let batch =
+        Vec::from_iter((0..).zip(values).map(|(at, (key, it))| record("replay", at, Data::schemaless(key), it)));
+    task(&server.url, &[]).await.1.put(&batch).await.unwrap();
+
+    let (host, mut ignoring) = task(&server.url, &[("behavior.on.version.conflict", "ignore")]).await;
+    ignoring.put(&batch[..2]).await.unwrap();
+    ignoring.put(&[]).await.unwrap();
+    assert_eq!(host.skipped().len(), 2);
+
+    let (_, mut task) = task(&server.url, &[]).await;
+    task.put(&batch[..2]).await.unwrap();
+    // Records of another partition do not prove a replay.
+    let mut moved = batch[2..].to_vec();
+    moved.iter_mut().for_each(|it| it.origin.partition.partition = 1);
+    task.put(&moved).await.unwrap();
+    assert!(task.put(&[]).await.unwrap_err().message.contains("behavior.on.version.conflict"));
+    assert_eq!(task.flush(BTreeMap::new()).await.unwrap()[&batch[0].origin.partition].offset, 0);
+    assert_eq!(json!(server.documents("replay").await), json!({"1": {"n": 2}}));
+    task.put(&batch[2..]).await.unwrap();
+    assert!(task.flush(BTreeMap::new()).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn upserts_merge_and_recreate_without_retries() {
+    let Some(server) = OpenSearch::get().await else { return };
+    let values = [plain(r#"{"a":1}"#), Data::NULL, plain(r#"{"b":2}"#), plain(r#"{"c":3}"#)];
+    let batch = Vec::from_iter((5..).zip(values).map(|(at, it)| record("merged", at, Data::schemaless(1), it)));
+    let (host, mut task) = task(&server.url, &[("write.method", "upsert"), ("max.retries", "0")]).await;
+    task.put(&batch).await.unwrap();
+    assert_eq!(json!(server.documents("merged").await), json!({"1": {"b": 2, "c": 3}}));
+    assert_eq!(host.stored().committed[&batch[0].origin.partition].offset, 5);
 }
 
 #[tokio::test]
