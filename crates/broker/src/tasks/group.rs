@@ -43,6 +43,8 @@ impl Group {
         let (tracked, stop) = (self.tracker.token(), self.stop.clone());
         super::spawn_blocking(move || {
             let _tracked = tracked;
+            // Skipped work is dropped before `stop` returns, because it may hold the lock of a log directory.
+            let work = work;
             if !stop.is_cancelled() {
                 // The caller may not wait for the result.
                 let _ = sender.send(work());
@@ -61,5 +63,28 @@ impl Group {
         self.stop.cancel();
         self.tracker.close();
         self.tracker.wait().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reports the number of tracked tasks when it is dropped.
+    struct Witness(TaskTracker, tokio::sync::mpsc::UnboundedSender<usize>);
+
+    impl Drop for Witness {
+        fn drop(&mut self) {
+            self.1.send(self.0.len()).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn skipped_work_is_dropped_while_it_is_tracked() {
+        let (group, (sender, mut counts)) = (Group::default(), tokio::sync::mpsc::unbounded_channel());
+        let witness = Witness(group.tracker.clone(), sender);
+        group.stop.cancel();
+        drop(group.blocking(move || drop(witness)));
+        assert_eq!(counts.recv().await, Some(1));
     }
 }
