@@ -73,7 +73,7 @@ macro_rules! exercise_all {
 async fn every_version_of_every_api_is_answered() {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let served = versions(&mut Client::connect(broker.address()).await).await;
-    assert_eq!(served.len(), 76, "{served:?}");
+    assert_eq!(served.len(), 77, "{served:?}");
     exercise_all!(
         broker.address(),
         &served,

@@ -133,7 +133,8 @@ const BROKER: Layers = &[
     &["remote"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
     &["wal"],
-    &["compaction", "mirrors", "publish", "scrub", "share_partitions", "tier"],
+    &["mirrors"],
+    &["compaction", "publish", "scrub", "share_partitions", "tier"],
     &["node"],
     &["request", "gauges", "http"],
     &["api"],
@@ -181,9 +182,9 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
-    &["groups", "quorum", "schemas", "topics", "transactions"],
+    &["groups", "quorum", "schemas", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
-      "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "users"],
+      "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
 ];
 
 const NODE: Layers = &[&["format", "service"], &["registry", "worker"], &["serve"], &["dev", "restore", "store_check"]];

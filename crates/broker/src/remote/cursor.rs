@@ -227,7 +227,7 @@ impl Remote {
         let (end, has_gap) = (covered.min(local_start.max(offsets.end)), covered < local_start);
         for piece in chain.within(start..end) {
             let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
-            if !piece.segment.has_aborted && !is_last_read && !(has_gap && piece.end == end) {
+            if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {
                 continue;
             }
             let layout = self.layout(&id, piece, waits).await?;
