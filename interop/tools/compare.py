@@ -407,7 +407,7 @@ def cluster(it):
         it.write(f"{own}.properties", "\n".join([f"bootstrap.servers={it.servers}", "offset.storage.partitions=2", *keys]))
     for _ in range(2):
         it.same("connect-internal-topics", "create", "--worker-config", "{own}.properties", servers=False,
-                hide=[r"(?s)\A.*?(?=Created|Internal)"])
+                hide=[r"(?s)\A.*?(?=Created|Internal)."])
     it.same("kafka-transactions", "list", sort=True)
     it.same("kafka-transactions", "describe-producers", "--topic", f"read-{RUN}", "--partition", "0")
     it.same("kafka-transactions", "find-hanging", "--topic", f"read-{RUN}")
