@@ -4,11 +4,12 @@ import secrets
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import confluent_kafka
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, OffsetSpec
 from confluent_kafka.cimpl import NewTopic
 from servers import QUICK_JVM, TIMEOUT_SECONDS, VLTAVA, Server, wait_for, write_properties
 from topics import Reader, position
@@ -72,6 +73,15 @@ class Cluster:
         topics = [NewTopic(f"{application}.{suffix}", PARTITIONS) for suffix in suffixes]
         for created in self.admin.create_topics(topics, request_timeout=TIMEOUT_SECONDS).values():
             created.result()
+        # Until a partition is ready, Apache Kafka can reject a producer's first batch and accept a later one.
+        # librdkafka then reports both as written.
+        for suffix in suffixes:
+            wait_for("the leaders", partial(self.has_leaders, f"{application}.{suffix}"))
+
+    def has_leaders(self, topic: str) -> bool:
+        """Whether every partition responds to ListOffsets."""
+        ends = {position(topic, partition): OffsetSpec.latest() for partition in range(PARTITIONS)}
+        return all(it.exception() is None for it in self.admin.list_offsets(ends, request_timeout=5).values())
 
     def topics(self) -> dict[str, Any]:
         return dict(self.admin.list_topics(timeout=TIMEOUT_SECONDS).topics)
