@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import confluent_kafka
-from confluent_kafka.admin import AdminClient, OffsetSpec
+from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined]
 from confluent_kafka.cimpl import NewTopic
 from servers import QUICK_JVM, TIMEOUT_SECONDS, VLTAVA, Server, wait_for, write_properties
 from topics import Reader, position
