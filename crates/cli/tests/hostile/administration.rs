@@ -197,7 +197,7 @@ pub const ROWS: &[Row] = &[
         Creation { host: "not-an-address".into(), ..rule() }
     )
     .await),
-    row!("a rule for 33 bits of an address", "INVALID_REQUEST", kafka("NONE"), async |it: &Stage| allow(
+    row!("a rule for 33 bits of an address", "INVALID_REQUEST", async |it: &Stage| allow(
         it,
         Creation { host: "10.0.0.0/33".into(), ..rule() }
     )

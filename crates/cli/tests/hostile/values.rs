@@ -39,7 +39,7 @@ pub const ROWS: &[Row] = &[
     row!("a tagged field that goes beyond the frame", "closed", async |it: &Stage| it
         .compact_request(METADATA, 12, &[1, 0, 0, 1, 7, 0x7f])
         .await),
-    row!("2^32-1 tagged fields", "closed", kafka("answered"), async |it: &Stage| it
+    row!("2^32-1 tagged fields", "closed", async |it: &Stage| it
         .compact_request(METADATA, 12, &[1, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f])
         .await),
     row!("a tagged field that nobody knows", "answered", async |it: &Stage| it
@@ -136,7 +136,7 @@ pub const ROWS: &[Row] = &[
     row!("records for partition 2^31-1", "UNKNOWN_TOPIC_OR_PARTITION", async |it: &Stage| it
         .produce_to(TOPIC, i32::MAX, good())
         .await),
-    row!("a quota that is no number", "INVALID_REQUEST", kafka("NONE"), async |it: &Stage| quota(it, f64::NAN).await),
+    row!("a quota that is no number", "INVALID_REQUEST", async |it: &Stage| quota(it, f64::NAN).await),
     row!("a quota without end", "INVALID_REQUEST", async |it: &Stage| quota(it, f64::INFINITY).await),
     row!("a quota below nothing", "INVALID_REQUEST", async |it: &Stage| quota(it, -1.0).await),
     row!("a topic called `..`", "INVALID_TOPIC_EXCEPTION", async |it: &Stage| create(it, "..").await),
