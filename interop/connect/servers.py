@@ -26,6 +26,8 @@ VLTAVA = Path(os.environ.get("VLTAVA", HERE.parent.parent / "target/release/vlta
 APACHE = HERE.parent / ".cache/connect-4.3.1"
 LOGS = Path(os.environ.get("CONNECT_LOGS", HERE.parent / ".cache/logs/connect"))
 TIMEOUT_SECONDS = 120
+# The nodes share the disk of this machine, whose free space is no part of a test.
+HEALTH = ("cluster", "health", "--ignore", "disk-low,disk-full")
 # For a JVM that runs for a minute: these flags favor a cheap start over speed.
 QUICK_JVM = ("-Xmx768m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
              "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from servers import VLTAVA, CheckError, Server, wait_for, write_properties
+from servers import HEALTH, VLTAVA, CheckError, Server, wait_for, write_properties
 
 # If a page does not escape this, the element appears in it and the handler violates the content security policy.
 MARKUP = "<img src=x class=injected onerror=alert(1)>\"'/.."
@@ -83,7 +83,7 @@ class Cluster:
         return done.stdout
 
     def is_healthy(self) -> bool:
-        return subprocess.run(self.command("cluster", "health"), capture_output=True, check=False).returncode == 0
+        return subprocess.run(self.command(*HEALTH), capture_output=True, check=False).returncode == 0
 
     def produce(self, topic: str, records: list[dict[str, object]]) -> None:
         self.vltava("produce", topic, "--json-lines", text="".join(json.dumps(record) + "\n" for record in records))

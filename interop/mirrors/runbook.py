@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from brokers import Broker, cluster
-from servers import VLTAVA, wait_for
+from servers import HEALTH, VLTAVA, wait_for
 
 from support import await_end, batches, client_file, describe, expect, expect_in, run, vltava
 
@@ -23,6 +23,7 @@ def check_runbook(folder: Path) -> Iterator[str]:
     prepare, fail_over, go_back, promote, recover, protect = blocks
 
     def shell(block: str) -> str:
+        block = block.replace("cluster health", " ".join(HEALTH))
         return run(folder, "sh", "-ec", f'vltava() {{ "{VLTAVA}" "$@"; }}\n{block}')
 
     with (cluster("primary", folder, {"log.dirs": folder / "data"}) as primary,

@@ -27,6 +27,8 @@ from nodes import LOGS, TIMEOUT_SECONDS, CheckError, Kind, Tools, chosen, eventu
 from share_load import ShareLoad
 
 WAIT = ["--wait", TIMEOUT_SECONDS]
+# The nodes share the disk of this machine, whose free space is no part of the test.
+HEALTH = ["cluster", "health", "--ignore", "disk-low,disk-full", *WAIT]
 PARTITIONS = [f"{topic}-{number}" for topic in ["t", "copy"] for number in range(3)]
 REJECTED = 3
 
@@ -132,7 +134,7 @@ class Migration:
             resources = ["--cluster", "--topic", "*", "--group", "*", "--transactional-id", "*"]
             vltava("acls", "add", "--principal", "User:ANONYMOUS", "--operation", "all", *resources,
                    "--bootstrap-server", self.brokers()[0].internal, "--command-config", client)
-            self.admin("cluster", "health", *WAIT)
+            self.admin(*HEALTH)
 
     def check(self, shape: Shape) -> None:
         warnings = [] if shape.is_combined else ["unchecked-controllers"]
@@ -150,7 +152,7 @@ class Migration:
         if kind is Kind.VLTAVA:
             vltava("serve", member.properties, "--check")
         member.start()
-        self.admin("cluster", "health", *WAIT)
+        self.admin(*HEALTH)
         # The new program now leads partitions, coordinates groups and transactions, and forwards a request.
         self.admin("partitions", "elect", "--all")
         self.topics.append(f"created-{len(self.topics)}")
@@ -176,7 +178,7 @@ class Migration:
             self.admin("cluster", "drain", 4, "--throttle", "1M")
             added.stop()
             self.admin("cluster", "unregister", 4)
-            self.admin("cluster", "health", "--strict", *WAIT)
+            self.admin(*HEALTH, "--strict")
             load.expect_progress()
         with self.step("drain removes the active controller from the voters"):
             leader = self.admin("quorum", "describe")["leader"]

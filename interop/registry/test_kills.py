@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from servers import VLTAVA, Server, wait_for, write_properties
+from servers import HEALTH, VLTAVA, Server, wait_for, write_properties
 
 from registries import call
 
@@ -48,7 +48,7 @@ class Member(Server):
         self.command = [str(VLTAVA), "serve", str(file)]
 
     def is_cluster_healthy(self) -> bool:
-        command = [VLTAVA, "cluster", "health", "-b", self.address]
+        command = [VLTAVA, *HEALTH, "-b", self.address]
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def call(self, path: str, body: object = None) -> tuple[int, Any]:

@@ -127,6 +127,9 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     let health = operator.json("health", 3).await;
     assert_eq!(errors(&health), ["voter-behind", "broker-down", "under-replicated"]);
     assert_eq!((&health["healthy"], &health["findings"][2]["nodes"]), (&json!(false), &json!([3])));
+    operator.json("health --ignore voter-behind,broker-down", 3).await;
+    let ignored = operator.json("health --ignore voter-behind,broker-down,under-replicated", 0).await;
+    assert_eq!(errors(&ignored), errors(&health));
     assert_eq!(errors(&operator.json("safe-to-stop 1", 3).await), ["quorum-majority", "under-min-isr"]);
     assert_eq!(errors(&operator.json("rebalance", 3).await), ["broker-down"]);
 

@@ -91,6 +91,9 @@ pub(super) struct CheckFlags {
     /// Fail on warnings too.
     #[arg(long)]
     strict: bool,
+    /// Report the findings of these checks, but do not fail on them. For example: disk-low,uneven.
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    ignore: Vec<String>,
     /// Has no effect, because this command never changes the cluster.
     #[arg(long)]
     dry_run: bool,
@@ -132,6 +135,7 @@ impl CheckFlags {
     }
 
     fn blocker<'a>(&self, findings: &'a [Finding]) -> Option<&'a Finding> {
-        findings.iter().find(|it| self.strict || it.severity == Severity::Error)
+        let mut counted = findings.iter().filter(|it| !self.ignore.iter().any(|check| check == it.check));
+        counted.find(|it| self.strict || it.severity == Severity::Error)
     }
 }
