@@ -95,6 +95,8 @@ struct MemberRow {
     host: String,
     epoch: Option<i32>,
     lag: Option<i64>,
+    /// With the sign of a bound.
+    lag_text: String,
     /// One line for each topic, such as `orders: 0-3, 7`.
     assignment: Vec<String>,
     /// The target assignment, while it differs from the current one.
@@ -113,13 +115,15 @@ pub(super) async fn members(context: Context) -> Outcome {
     members.sort_by_key(|member| (&member.client_id, &member.member_id));
     let row = |member: &GroupMember| {
         let assignment = by_topic(&member.assignment);
+        let lag = Lag::of(&member.assignment.iter().filter_map(|it| Some((it.clone(), *positions.get(it)?))).collect());
         MemberRow {
             id: member.member_id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.trim_start_matches('/').to_owned(),
             epoch: member.epoch,
-            lag: member.assignment.iter().filter_map(|it| positions.get(it)?.lag).reduce(i64::saturating_add),
+            lag: lag.records,
+            lag_text: lag.records_text(),
             target: member.target.as_deref().map(by_topic).filter(|target| *target != assignment),
             standby_tasks: standby_tasks.remove(&member.member_id).unwrap_or_default(),
             assignment,

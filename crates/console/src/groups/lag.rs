@@ -27,7 +27,7 @@ pub(super) struct Position {
     pub(super) start: Option<i64>,
     pub(super) end: Option<i64>,
     pub(super) lag: Option<i64>,
-    /// Whether the lag includes transaction markers or other gaps that were not counted.
+    /// Whether the lag may include transaction markers or other gaps. Otherwise it is exact.
     pub(super) is_upper_bound: bool,
     pub(super) lag_ms: Option<i64>,
     #[serde(skip)]
@@ -88,6 +88,15 @@ impl Lag {
             (false, false) => "",
         };
         format!("{sign}{}", fmt::count(self.records))
+    }
+
+    /// Explains the sign of `records_text`.
+    pub(super) fn records_note(&self) -> &'static str {
+        match (self.is_partial, self.is_upper_bound) {
+            (true, _) => "a partition is missing",
+            (false, true) => "offsets, with any transaction markers",
+            (false, false) => "records",
+        }
     }
 
     pub(super) fn time_text(&self) -> String {

@@ -1,7 +1,7 @@
 //! Subtracts the offsets from a lag that hold nothing to read: transaction markers, aborted and compacted records.
 //!
 //! Only the log shows where they are, so the console fetches the unread records, within limits. An offset that it has
-//! not seen counts as a record, so a lag is never too low.
+//! not seen counts as a record, and marks the lag as an upper bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,9 +10,8 @@ use vltava_client::{Admin, FetchedRecords, IsolationLevel, TopicPartition};
 
 use super::lag::Positions;
 
-/// Of a larger lag, only the last offsets are examined. They show whether the topic has transactions.
+/// The records of a larger lag are not fetched.
 const MAX_LAG: i64 = 10_000;
-const SAMPLED_OFFSETS: i64 = 100;
 const MAX_PARTITIONS: usize = 10_000;
 /// Each round fetches once from each partition.
 const MAX_ROUNDS: usize = 4;
@@ -70,10 +69,9 @@ impl Search {
 pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     let mut searches: BTreeMap<TopicPartition, Search> = BTreeMap::new();
     for (partition, position) in groups.iter().flatten() {
-        if let (Some(lag @ 1..), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
+        if let (Some(1..=MAX_LAG), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
             let search = searches.entry(partition.clone()).or_insert_with(|| Search { end, ..Search::default() });
-            let first = if lag > MAX_LAG { end - SAMPLED_OFFSETS } else { committed };
-            search.committed.insert(first.max(position.start.unwrap_or(0)));
+            search.committed.insert(committed.max(position.start.unwrap_or(0)));
         }
     }
     for round in 0..MAX_ROUNDS {
@@ -90,15 +88,18 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         }
     }
     for (partition, position) in groups.iter_mut().flatten() {
+        position.is_upper_bound = position.lag > Some(0);
         let (Some(search), Some(committed)) = (searches.get(partition), position.committed) else { continue };
         let empty: i64 =
             search.gaps.iter().map(|gap| (gap.end.min(search.end) - gap.start.max(committed)).max(0)).sum();
+        // The gaps may or may not be among the offsets that a share group has finished.
+        let is_ambiguous = empty > 0 && position.lag < Some(search.end - committed);
         match search.end - committed - empty {
             ..=0 => (position.lag, position.lag_ms) = (Some(0), Some(0)),
             // The lag of a share group already lacks the offsets that it has finished.
             records => position.lag = position.lag.map(|lag| lag.min(records)),
         }
         let is_complete = search.seen_from <= committed && search.position >= search.end;
-        position.is_upper_bound = !search.gaps.is_empty() && !is_complete && position.lag > Some(0);
+        position.is_upper_bound = (is_ambiguous || !is_complete) && position.lag > Some(0);
     }
 }

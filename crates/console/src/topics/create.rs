@@ -58,7 +58,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
             until_visible(&context, &name, |partitions| partitions > 0).await;
             return context.redirect(link(&name), &format!("Created the topic {name}."));
         };
-        reject(&mut form, field_of(&error), error)?;
+        let field = field_of(&error, &form);
+        reject(&mut form, field, error)?;
     }
     context.rejected(TITLE, &Page { form })
 }
@@ -78,12 +79,13 @@ fn configs(form: &mut Form) -> BTreeMap<String, String> {
     configs
 }
 
-fn field_of(error: &AdminError) -> &'static str {
+fn field_of(error: &AdminError, form: &Form) -> &'static str {
     match error.code() {
         Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidTopicException) => "name",
         Some(ErrorCode::InvalidPartitions) => "partitions",
         Some(ErrorCode::InvalidReplicationFactor) => "replication_factor",
-        Some(ErrorCode::InvalidConfig) => "configs",
+        Some(ErrorCode::InvalidConfig) if form.get("storage").is_empty() => "configs",
+        Some(ErrorCode::InvalidConfig) if form.get("configs").is_empty() => "storage",
         _ => "",
     }
 }

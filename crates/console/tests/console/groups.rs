@@ -271,6 +271,7 @@ async fn a_user_sees_and_changes_only_what_the_acls_allow() {
     let alice = support::secured(&broker, &[]).await.login("alice").await;
     let page = alice.json("/groups").await;
     assert_eq!((ids(&page), &page["groups"][0]["lag"]["records"]), (vec!["billing"], &json!(2)));
+    assert_eq!(page["groups"][0]["lag"]["is_upper_bound"], true, "markers cannot be found without Read");
     assert!(page["groups"][0]["lag"]["ms"].is_null() && page["missing"][0].as_str().unwrap().contains("Read"));
     assert_eq!(alice.get("/groups/private").await.status, 403);
     for action in ["/groups/billing/reset", "/groups/billing/delete"] {

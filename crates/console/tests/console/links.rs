@@ -48,12 +48,16 @@ async fn the_lag_in_a_topic_counts_the_committed_records_of_generated_transactio
     browser.submit("/groups/g00/delete-offsets", &[("topic", "t"), ("confirm", "g00")]).await;
     assert_eq!(shown().await, json!(lags[1..]));
     assert_eq!(column(&browser, "/groups/g00", "partitions", "/topic").await, json!(["other"]));
-    producer.begin_transaction().unwrap();
-    for _ in 0..10_001 {
-        drop(producer.send(ProducerRecord::to("t").value("v")).await.unwrap());
+    assert!(!browser.html("/topics/t/groups").await.contains('≤'));
+
+    // The markers are now far from the end of the log.
+    crate::topics::produce(broker.address().to_string(), "t", 10_001).await;
+    assert!(browser.html("/groups/g01").await.contains("≤ 10,0"));
+    let large = column(&browser, "/topics/t/groups", "groups", "/lag").await;
+    for (index, records) in lags[1..].iter().enumerate() {
+        let lag = &large[index];
+        assert!(lag["is_upper_bound"] == true && lag["records"].as_u64() >= Some(*records as u64 + 10_001), "{lag}");
     }
-    producer.commit_transaction().await.unwrap();
-    eventually("a large lag is an upper bound", async || browser.html("/groups/g01").await.contains("≤ 10,0")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,12 +10,22 @@ fn names(page: &Value) -> Vec<&str> {
     page["topics"].as_array().expect("topics").iter().filter_map(|topic| topic["name"].as_str()).collect()
 }
 
-async fn produce(servers: String, topic: &str, count: usize) {
+pub async fn produce(servers: String, topic: &str, count: usize) {
     let producer = Producer::new(ProducerConfig::new(servers)).expect("valid settings");
     for _ in 0..count {
         drop(producer.send(ProducerRecord::to(topic).value("value")).await.expect("sent"));
     }
     producer.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_choice_without_an_object_store_is_rejected_at_its_field() {
+    let (_broker, browser) = open().await;
+    for storage in ["remote.storage.enable", "diskless.enable"] {
+        let page = browser.post("/create-topic", &[("name", "events"), ("storage", storage)]).await;
+        assert!(page.text.contains(r#"<select name="storage" aria-invalid"#), "{page:?}");
+    }
+    assert_eq!(browser.get("/topics/events").await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]
