@@ -167,17 +167,19 @@ impl Snapshot {
 
     /// Reads only what a plan needs: brokers, disks and replicas. With `topic`, it reads that topic and its settings.
     pub async fn read_layout(admin: &Admin, topic: Option<&str>, style: Style) -> Result<Snapshot, ReadError> {
-        let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
+        // The request for the log directories shows which brokers are unreachable.
+        let mut snapshot = Snapshot { brokers: list_brokers(admin).await?, ..Snapshot::default() };
         if let Some(topic) = topic {
             snapshot.add_topics(admin, vec![topic.to_owned()], true).await?;
-        } else {
-            let count = snapshot.count_partitions(admin).await;
-            let mut reassignments = admin.list_partition_reassignments(None).await?;
-            admin.describe_all_topics().await?.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
-            snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
+            snapshot.read_directories(admin, Some(&snapshot.select(|_| true)), style).await?;
+            return Ok(snapshot);
         }
-        let selected = topic.map(|_| snapshot.select(|_| true));
-        snapshot.read_directories(admin, selected.as_deref(), style).await?;
+        let count = snapshot.count_partitions(&admin.within(PROBE_TIMEOUT)).await;
+        let mut reassignments = admin.list_partition_reassignments(None).await?;
+        let (topics, read) = tokio::join!(admin.describe_all_topics(), snapshot.read_directories(admin, None, style));
+        read?;
+        topics?.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
+        snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         Ok(snapshot)
     }
 
@@ -336,18 +338,27 @@ pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
 
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
 async fn read_brokers(admin: &Admin, style: Style) -> Result<BTreeMap<NodeId, Broker>, AdminError> {
+    let mut brokers = list_brokers(admin).await?;
+    let probes = admin.within(PROBE_TIMEOUT).api_versions().await?;
+    for (id, broker) in brokers.iter_mut().filter(|(_, it)| it.liveness == Liveness::Alive) {
+        broker.liveness = match probes.get(id) {
+            Some(Ok(_)) => Liveness::Alive,
+            Some(Err(error)) => Liveness::Unreachable((style.error)(error)),
+            None => Liveness::Fenced,
+        };
+    }
+    Ok(brokers)
+}
+
+/// Every unfenced broker counts as alive.
+async fn list_brokers(admin: &Admin) -> Result<BTreeMap<NodeId, Broker>, AdminError> {
     let cluster = match admin.describe_cluster(true).await {
         // Apache Kafka before 4.0 does not list fenced brokers.
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
         described => described?,
     };
-    let probes = admin.within(PROBE_TIMEOUT).api_versions().await?;
     let brokers = cluster.nodes.into_iter().map(|it| {
-        let liveness = match probes.get(&it.node.id).filter(|_| !it.is_fenced) {
-            Some(Ok(_)) => Liveness::Alive,
-            Some(Err(error)) => Liveness::Unreachable((style.error)(error)),
-            None => Liveness::Fenced,
-        };
+        let liveness = if it.is_fenced { Liveness::Fenced } else { Liveness::Alive };
         (it.node.id, Broker { rack: it.node.rack, liveness, ..Broker::default() })
     });
     Ok(brokers.collect())

@@ -41,7 +41,7 @@ pub(crate) const LOGS: &str = "vltava-logs-checkpoint";
 
 const DELETE_SUFFIX: &str = "-delete";
 const FUTURE_SUFFIX: &str = "-future";
-const STRAY_SUFFIX: &str = "-stray";
+pub(crate) const STRAY_SUFFIX: &str = "-stray";
 /// The longest name that file systems allow.
 const LONGEST_NAME: usize = 255;
 

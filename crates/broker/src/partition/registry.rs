@@ -97,7 +97,16 @@ impl Partitions {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
-        self.topics().iter().flat_map(|topic| topic.partitions()).collect()
+        let mut all = Vec::new();
+        self.for_each(|partition| all.push(partition.clone()));
+        all
+    }
+
+    /// Visits the partitions of [`Partitions::all`] without collecting them.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&Arc<Partition>)) {
+        for topic in self.index.load_full().by_id.values() {
+            topic.partitions.load().iter().flatten().for_each(&mut visit);
+        }
     }
 
     /// For what concerns a topic that is not here.

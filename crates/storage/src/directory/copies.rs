@@ -77,7 +77,8 @@ impl LogDirectory {
     /// Lists the stray directories.
     pub fn strays(&self) -> Result<Vec<Stray>, StorageError> {
         let entries = self.disk.list(&self.path).map_err(|error| StorageError::io("list", &self.path, error))?;
-        let strays = entries.iter().filter(|it| it.is_dir && names::parse_directory(&it.name) == DirectoryName::Stray);
+        let candidates = entries.iter().filter(|it| it.is_dir && it.name.ends_with(names::STRAY_SUFFIX));
+        let strays = candidates.filter(|it| names::parse_directory(&it.name) == DirectoryName::Stray);
         let strays = strays.filter_map(|entry| {
             let path = self.path.join(&entry.name);
             let partition = names::parse_partition(entry.name.rsplit_once('.')?.0)?;

@@ -22,12 +22,13 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
         let topics = topics.into_iter();
         topics.flat_map(|topic| topic.partitions.into_iter().map(move |number| (topic.topic.clone(), number))).collect()
     });
-    let mut by_directory: BTreeMap<usize, BTreeMap<Str, Vec<Partition>>> = BTreeMap::new();
-    for partition in context.node.broker().partitions.all() {
-        let key = (Str::from(partition.topic_name()), partition.number());
-        if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&key)) {
-            continue;
-        }
+    let local = &context.node.broker().partitions;
+    let partitions = match wanted {
+        Some(wanted) => wanted.iter().filter_map(|(topic, number)| local.topic(topic)?.partition(*number)).collect(),
+        None => local.all(),
+    };
+    let mut by_directory: BTreeMap<usize, BTreeMap<&str, Vec<Partition>>> = BTreeMap::new();
+    for partition in &partitions {
         let told = Partition {
             partition_index: partition.number(),
             partition_size: partition.size_on_disk() as i64,
@@ -36,10 +37,10 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             ..Partition::default()
         };
         let mut tell = |directory: usize, told: Partition| {
-            by_directory.entry(directory).or_default().entry(key.0.clone()).or_default().push(told);
+            by_directory.entry(directory).or_default().entry(partition.topic_name()).or_default().push(told);
         };
         tell(partition.directory(), told);
-        if let Some(moving) = context.node.broker().moves.under_way(&partition) {
+        if let Some(moving) = context.node.broker().moves.under_way(partition) {
             let future = Partition {
                 partition_index: partition.number(),
                 partition_size: moving.progress.bytes() as i64,
@@ -60,7 +61,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             topics: if offline {
                 Vec::new()
             } else {
-                topics.map(|(name, partitions)| Topic { name, partitions, ..Topic::default() }).collect()
+                topics.map(|(name, partitions)| Topic { name: name.into(), partitions, ..Topic::default() }).collect()
             },
             total_bytes: space.map_or(-1, |space| space.total as i64),
             usable_bytes: space.map_or(-1, |space| space.available as i64),

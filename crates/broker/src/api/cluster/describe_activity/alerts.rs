@@ -20,7 +20,11 @@ type Found = BTreeMap<(&'static str, NodeId), Vec<(TopicPartition, String)>>;
 
 pub(super) async fn tags(context: &Context) -> UnknownTags {
     let node = context.node.clone();
-    let found = tasks::blocking(move || find(&node)).await.unwrap_or_default();
+    // Each takes milliseconds with 10,000 partitions, so they run in parallel.
+    let strays = tasks::blocking(move || find_strays(&node));
+    let node = context.node.clone();
+    let (mut found, has_tiered) = tasks::blocking(move || examine_logs(&node)).await.unwrap_or_default();
+    found.extend(strays.await.unwrap_or_default());
     let alerts = found.into_iter().map(|((kind, broker_id), all)| {
         let count = all.len() as i32;
         let visible =
@@ -33,7 +37,7 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
         });
         Alert { kind: kind.into(), broker_id, count, partitions: partitions.collect(), ..Alert::default() }
     });
-    let alerts = alerts.chain(store_alert(context));
+    let alerts = alerts.chain(store_alert(context, has_tiered));
     let (alerts, mut tags) = (LogAlerts { alerts: alerts.collect(), ..LogAlerts::default() }, UnknownTags::default());
     if !alerts.alerts.is_empty()
         && let Ok(bytes) = alerts.to_bytes(0)
@@ -44,13 +48,11 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
 }
 
 /// The cause is text in a tagged field of the alert.
-fn store_alert(context: &Context) -> Option<Alert> {
+fn store_alert(context: &Context, has_tiered: bool) -> Option<Alert> {
     let node = &context.node;
     let mut cause = match &node.broker().remote {
         Some(remote) => remote.problem().or_else(|| remote.store.failure().map(Into::into))?.to_string(),
-        None if node.all_partitions().iter().any(|partition| partition.log().is_tiered()) => {
-            "it has replicas of tiered topics, but no vltava.store.url".to_owned()
-        }
+        None if has_tiered => "it has replicas of tiered topics, but no vltava.store.url".to_owned(),
         None => return None,
     };
     // It contains the store's URL, and can name a topic.
@@ -62,11 +64,8 @@ fn store_alert(context: &Context) -> Option<Alert> {
     Some(alert)
 }
 
-fn find(node: &Node) -> Found {
-    let (mut found, image) = (Found::new(), node.cluster.image());
-    let mut add = |kind, broker, name: &TopicPartition, path: String| {
-        found.entry((kind, broker)).or_default().push((name.clone(), path));
-    };
+fn find_strays(node: &Node) -> Found {
+    let mut found = Found::new();
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
     for stray in online.flat_map(|directory| directory.strays().unwrap_or_default()) {
         let kind = match stray.truncation {
@@ -74,19 +73,29 @@ fn find(node: &Node) -> Found {
             Some(Truncation::Unconfirmed) => "truncated-unconfirmed",
             Some(Truncation::Refetched) | None => "stray-log",
         };
-        add(kind, NO_NODE, &stray.partition, stray.path.display().to_string());
+        found.entry((kind, NO_NODE)).or_default().push((stray.partition, stray.path.display().to_string()));
     }
+    found
+}
+
+/// Also returns whether a log is tiered.
+fn examine_logs(node: &Node) -> (Found, bool) {
+    let (mut found, mut has_tiered, image) = (Found::new(), false, node.cluster.image());
+    let mut add = |kind, broker, name: &TopicPartition, path: String| {
+        found.entry((kind, broker)).or_default().push((name.clone(), path));
+    };
     for name in node.directories.damaged() {
         add("corrupt-log", NO_NODE, &name, name.to_string());
     }
-    for partition in node.all_partitions() {
+    node.broker().partitions.for_each(|partition| {
+        has_tiered |= partition.log().is_tiered();
         let name = partition.log().partition();
         if partition.is_damaged() {
             add("corrupt-log", NO_NODE, name, partition.log().path().display().to_string());
         }
-        for broker in crate::compaction::awaited(&image, &partition) {
+        for broker in crate::compaction::awaited(&image, partition) {
             add("compaction-waits", broker, name, String::new());
         }
-    }
-    found
+    });
+    (found, has_tiered)
 }
