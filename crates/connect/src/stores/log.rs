@@ -55,7 +55,8 @@ pub(crate) struct TopicLog {
 }
 
 impl TopicLog {
-    /// Creates or checks the topic and reads it to its end. It waits for as long as the cluster is unavailable.
+    /// Creates or checks the topic and reads it to its last stable offset. It waits for as long as the cluster is
+    /// unavailable, but not for open transactions: the worker must first start to fence the producers of a killed one.
     /// The reader passes each committed record to `apply`, in the order of its partition.
     pub async fn open(settings: LogSettings, apply: Box<dyn FnMut(&ConsumerRecord) + Send>) -> Result<TopicLog> {
         let topic = settings.topic.name.clone();
@@ -70,7 +71,7 @@ impl TopicLog {
         let _reader = AbortOnDropHandle::new(tokio::spawn(follow(consumer, requests, apply)));
         let log =
             TopicLog { topic, partitions, producer_config, producer, exclusive: Mutex::default(), reads, _reader };
-        until_available(&log.topic, || log.read_to_end()).await?;
+        until_available(&log.topic, || log.read_to(IsolationLevel::ReadCommitted)).await?;
         Ok(log)
     }
 
@@ -81,9 +82,13 @@ impl TopicLog {
 
     /// Returns when `apply` has seen all records that were written before this call. It waits for open transactions.
     pub async fn read_to_end(&self) -> Result<()> {
+        self.read_to(IsolationLevel::ReadUncommitted).await
+    }
+
+    async fn read_to(&self, isolation: IsolationLevel) -> Result<()> {
         let latest = self.partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
         let mut ends = BTreeMap::new();
-        for (partition, end) in self.producer.admin().list_offsets(latest, IsolationLevel::ReadUncommitted).await {
+        for (partition, end) in self.producer.admin().list_offsets(latest, isolation).await {
             let end =
                 end.map_err(|error| admin_error(&error).context(format!("cannot find the end of {partition}")))?;
             ends.extend(end.offset.filter(|end| *end > 0).map(|end| (partition, end)));
@@ -307,5 +312,36 @@ async fn follow(
                 let _ = read.done.send(Ok(()));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::TestBroker;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn open_does_not_wait_for_an_open_transaction() {
+        let broker = TestBroker::in_memory_with(&[]).await;
+        let client = Properties::from([("bootstrap.servers".to_owned(), broker.address().to_string())]);
+        let settings = LogSettings {
+            topic: NewTopic::new("offsets", 1, 1),
+            key_prefix: "offset.storage",
+            single_partition: false,
+            producer: client.clone(),
+            consumer: client,
+        };
+        let first = TopicLog::open(settings.clone(), Box::new(|_| ())).await.unwrap();
+        first.claim("task").await.unwrap();
+        let producer = first.exclusive.lock().await.take().unwrap();
+        producer.begin_transaction().unwrap();
+        write_entries(&producer, "offsets", &[(b"key".to_vec(), None)]).await.unwrap();
+        let (seen, mut offsets) = mpsc::unbounded_channel();
+        let second = TopicLog::open(settings, Box::new(move |it| seen.send(it.offset).unwrap())).await.unwrap();
+        // This fails if the transaction has timed out.
+        producer.commit_transaction().await.unwrap();
+        second.read_to_end().await.unwrap();
+        assert_eq!(offsets.try_recv(), Ok(0));
     }
 }
