@@ -44,7 +44,7 @@ impl AtLeastOnce {
         let (metrics, producer) = (shared.control.metrics.clone(), shared.producer.clone());
         let max_bytes = shared.max_bytes_in_flight.clamp(1, u32::MAX as usize);
         let acknowledger =
-            Acknowledger { shared, interval, offsets: PendingOffsets::default(), ticket: None, due: None };
+            Acknowledger { shared, interval, offsets: PendingOffsets::default(), ticket: None, due: None, is_new: true };
         let _acknowledger = AbortOnDropHandle::new(tokio::spawn(acknowledger.run(queue)));
         AtLeastOnce {
             jobs,
@@ -81,6 +81,8 @@ struct Acknowledger {
     offsets: PendingOffsets,
     ticket: Option<u64>,
     due: Option<Instant>,
+    /// No batch has arrived yet.
+    is_new: bool,
 }
 
 impl Acknowledger {
@@ -152,7 +154,10 @@ impl Acknowledger {
             self.ticket = Some(ticket);
             self.shared.notify(Notice::Delivered(ticket, records));
         }
-        if self.due.is_none() && (self.ticket.is_some() || !self.offsets.is_empty()) {
+        if std::mem::take(&mut self.is_new) && count == 0 && self.ticket.is_some() {
+            // This is the task's starting position. After a crash without it, the task would start at a later one.
+            self.due = Some(Instant::now());
+        } else if self.due.is_none() && (self.ticket.is_some() || !self.offsets.is_empty()) {
             self.due = Some(Instant::now() + self.interval);
         }
         Ok(())
