@@ -23,10 +23,13 @@ pub(super) enum Version {
     Absent(i64),
 }
 
+#[derive(Clone)]
 pub(super) struct Operation<'a> {
     pub record: &'a SinkRecord,
     pub action: &'static str,
     pub index: Text,
+    /// See [`fence`](super::fence).
+    pub alias: Option<Text>,
     pub id: Option<String>,
     pub version: Version,
     /// The document. A delete has none.
@@ -48,7 +51,12 @@ impl Operation<'_> {
             (action, _) => (action, [b"", &self.body, b"\n"]),
         };
         out.extend(["{\"", action, "\":{\"_index\":"].into_iter().flat_map(str::bytes));
-        json::write_string(out, &self.index);
+        // A delete does not support `require_alias`, and would create an index in place of a removed alias.
+        let alias = self.alias.as_ref().filter(|_| action != "delete");
+        json::write_string(out, alias.unwrap_or(&self.index));
+        if alias.is_some() {
+            out.extend_from_slice(b",\"require_alias\":true");
+        }
         if let Some(id) = &self.id {
             out.extend_from_slice(b",\"_id\":");
             json::write_string(out, id);
@@ -129,7 +137,7 @@ impl Encoder {
             written?;
             losses.for_each(|loss| self.config.warnings().warn(&format!("schema.ignore ({})", loss.name()), loss));
         }
-        Ok(Operation { record: whole, action, index, id, version, body })
+        Ok(Operation { record: whole, action, index, alias: None, id, version, body })
     }
 
     fn document(&self, out: &mut Vec<u8>, record: &Record) -> Result<()> {

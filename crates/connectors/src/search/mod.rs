@@ -9,10 +9,12 @@
 mod bulk;
 mod conflicts;
 mod document;
+mod fence;
 mod indices;
 mod keys;
 mod server;
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -24,7 +26,8 @@ use futures_util::future::join_all;
 
 use bulk::Writer;
 use conflicts::Conflicts;
-use document::{Encoder, Operation};
+use document::{Encoder, Operation, Version};
+use fence::Fences;
 use indices::Indices;
 use server::Server;
 
@@ -59,6 +62,8 @@ impl Connector for SearchSink {
             Writer { server: Server::new(&context.connector).await?, config: config.clone(), host: context.host };
         Ok(Task::Sink(Box::new(SearchTask {
             conflicts: Conflicts::default(),
+            fences: Fences::new(&context.connector.name, config),
+            in_doubt: 0,
             indices: Indices::new(config),
             encoder: Encoder::new(config),
             writer,
@@ -71,24 +76,53 @@ struct SearchTask {
     encoder: Encoder,
     writer: Writer,
     conflicts: Conflicts,
+    fences: Fences,
+    /// The number of requests without a result whose aliases have expired.
+    in_doubt: usize,
 }
 
 impl SearchTask {
-    async fn send(&mut self, lanes: Vec<Vec<Operation<'_>>>, records: &[SinkRecord]) -> Result<()> {
+    async fn send(&mut self, mut lanes: Vec<Vec<Operation<'_>>>, records: &[SinkRecord]) -> Result<()> {
         let mut start = SinkOffsets::new();
-        if lanes.iter().flatten().any(Operation::is_conditional) {
-            for SinkRecord { origin, .. } in records {
-                start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
-            }
+        for SinkRecord { origin, .. } in records {
+            start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
+        let start = self.conflicts.limit(start);
+        self.guard(&mut lanes, &start).await?;
         let waits = self.writer.config.text(keys::CONFLICTS) == "fail";
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
-        for results in join_all(sending).await {
+        let lanes = join_all(sending).await;
+        let is_in_doubt = self.writer.server.requests_in_doubt() > self.in_doubt;
+        let mut last = BTreeMap::new();
+        for results in lanes {
             for (operation, is_conflict) in results? {
                 if is_conflict {
                     self.writer.host.skip(operation.record, "the document is from a higher offset");
+                } else if is_in_doubt {
+                    last.insert((operation.index.clone(), operation.id.clone()), operation.clone());
                 }
                 self.conflicts.note(operation, is_conflict && waits);
+            }
+        }
+        // Until its alias is replaced, a late request can undo the deletes of this batch. So they are repeated.
+        let mut deletes = [Vec::from_iter(last.into_values().filter(|it| it.action == "delete"))];
+        deletes[0].iter_mut().filter(|it| it.is_conditional()).for_each(|it| it.version = Version::Unread(0));
+        self.guard(&mut deletes, &start).await?;
+        let [deletes] = deletes;
+        self.writer.send(deletes.into(), &start).await.map(drop)
+    }
+
+    /// Gives the operations aliases that no request without a result has used.
+    async fn guard(&mut self, lanes: &mut [Vec<Operation<'_>>], start: &SinkOffsets) -> Result<()> {
+        let in_doubt = self.writer.server.requests_in_doubt();
+        if std::mem::replace(&mut self.in_doubt, in_doubt) < in_doubt {
+            self.fences.expire(|_| true);
+        }
+        for lane in lanes {
+            for operation in lane {
+                if self.fences.covers(operation) {
+                    self.fences.guard(&self.writer, operation, start).await?;
+                }
             }
         }
         Ok(())
@@ -128,6 +162,7 @@ impl SinkTask for SearchTask {
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.conflicts.close(partitions);
+        self.fences.expire(|partition| partitions.contains(partition));
         Ok(())
     }
 

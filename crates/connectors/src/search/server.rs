@@ -9,7 +9,6 @@ use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use reqwest::{Client, Method, Proxy, Url};
 use serde_json::Value;
 
-use super::keys::NULLS;
 use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
 const URL: &str = "connection.url";
@@ -20,10 +19,11 @@ const BULK_FIELDS: &str = "error,items.*.status,items.*.error";
 const CONDITIONAL_BULK_FIELDS: &str = "error,items.*.status,items.*.error,items.*._seq_no,items.*._primary_term";
 
 pub(super) struct Server {
-    config: Config,
+    pub config: Config,
     client: Client,
     urls: Vec<Url>,
     next_url: AtomicUsize,
+    in_doubt: AtomicUsize,
 }
 
 /// A response, or an item of a bulk response.
@@ -99,7 +99,12 @@ impl Server {
         let builder =
             http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
         let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
-        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0) })
+        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0), in_doubt: AtomicUsize::new(0) })
+    }
+
+    /// The number of bulk requests so far that got no result. The server may yet execute them.
+    pub(super) fn requests_in_doubt(&self) -> usize {
+        self.in_doubt.load(Ordering::Relaxed)
     }
 
     pub(super) async fn call(&self, method: Method, path: &[&str], body: Vec<u8>) -> Result<Response> {
@@ -108,16 +113,16 @@ impl Server {
 
     pub(super) async fn bulk(&self, body: Vec<u8>, is_conditional: bool) -> Result<Response> {
         let fields = if is_conditional { CONDITIONAL_BULK_FIELDS } else { BULK_FIELDS };
-        self.request(Method::POST, &["_bulk"], body, Some(fields)).await
+        self.request(Method::POST, &["_bulk"], body, Some(("filter_path", fields))).await
     }
 
     /// Returns the first response that a retry would not change.
-    async fn request(
+    pub(super) async fn request(
         &self,
         method: Method,
         path: &[&str],
         mut body: Vec<u8>,
-        fields: Option<&str>,
+        parameter: Option<(&str, &str)>,
     ) -> Result<Response> {
         let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
         if is_compressed {
@@ -126,7 +131,7 @@ impl Server {
         }
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
         loop {
-            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, fields));
+            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, parameter));
             if let Some(user) = self.config.get("connection.username") {
                 request = request.basic_auth(user, self.config.get("connection.password"));
             }
@@ -135,13 +140,11 @@ impl Server {
             }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
             let may_still_run = match &outcome {
-                Ok(response) => matches!(response.status, 502 | 504),
+                Ok(response) => matches!(response.status, 408 | 500..),
                 Err(error) => !matches!(error, http_client::Error::Request(error) if error.is_connect()),
             };
-            if may_still_run && path == ["_bulk"] && self.config.text(NULLS) == "delete" {
-                let message = "a request got no result. If the server executes it more than `index.gc_deletes` after a \
-                    later delete, the deleted document returns; keep that index setting above the longest delay";
-                self.config.warnings().warn("read.timeout.ms", message);
+            if may_still_run && path == ["_bulk"] {
+                self.in_doubt.fetch_add(1, Ordering::Relaxed);
             }
             let cause = match outcome {
                 Ok(response) if response.is_retriable() => response.describe(),
@@ -152,13 +155,13 @@ impl Server {
         }
     }
 
-    fn url(&self, turn: usize, path: &[&str], fields: Option<&str>) -> Url {
+    fn url(&self, turn: usize, path: &[&str], parameter: Option<(&str, &str)>) -> Url {
         let mut url = self.urls[turn % self.urls.len()].clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
-        if let Some(fields) = fields {
-            url.query_pairs_mut().append_pair("filter_path", fields);
+        if let Some((name, value)) = parameter {
+            url.query_pairs_mut().append_pair(name, value);
         }
         url
     }

@@ -129,6 +129,53 @@ async fn index_equals_the_topic_for_many_seeds() {
     }
 }
 
+/// It responds to the first bulk request with 504, and keeps its body in `held`.
+async fn delaying_proxy(server: OpenSearch, held: Arc<Mutex<Option<String>>>, allows_aliases: bool) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let router = axum::Router::new().fallback(move |method: Method, uri: Uri, body: String| async move {
+        if uri.path() == "/_aliases" && !allows_aliases {
+            return (StatusCode::FORBIDDEN, String::new());
+        } else if body.starts_with(r#"{"index""#) && held.lock().unwrap().is_none() {
+            *held.lock().unwrap() = Some(body);
+            return (StatusCode::GATEWAY_TIMEOUT, String::new());
+        }
+        let (status, body) = server.request(method, &uri.to_string(), body).await;
+        (status, body.to_string())
+    });
+    tokio::spawn(async { axum::serve(listener, router).await });
+    url
+}
+
+#[tokio::test]
+async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
+    let Some(server) = OpenSearch::get().await else { return };
+    server.call(Method::PUT, "/late", json!({"settings": {"gc_deletes": "0s"}})).await;
+    for (key, method, restarts) in [(1, "insert", false), (2, "upsert", false), (3, "insert", true)] {
+        let batch = [(0, plain("{}")), (1, Data::NULL)].map(|(at, it)| record("late", at, Data::schemaless(key), it));
+        let held = Arc::new(Mutex::new(None));
+        let url = delaying_proxy(server.clone(), held.clone(), true).await;
+        if restarts {
+            task(&url, &[("max.retries", "0")]).await.1.put(&batch[..1]).await.unwrap_err();
+        }
+        task(&url, &[("write.method", method), ("batch.size", "1")]).await.1.put(&batch).await.unwrap();
+        // The server's clock advances in steps of 200 ms.
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        let late = held.lock().unwrap().take().unwrap();
+        server.request(Method::POST, "/_bulk", late).await;
+        assert_eq!(server.documents("late*").await, BTreeMap::new(), "key {key}");
+    }
+    let aliases = server.call(Method::GET, "/late/_alias", Value::Null).await;
+    assert_eq!(aliases["late"]["aliases"].as_object().unwrap().len(), 1);
+
+    let batch = [(0, plain("{}")), (1, Data::NULL)].map(|(at, it)| record("late", at, Data::schemaless(4), it));
+    for (gc_deletes, expected) in [("59m", Err(ErrorKind::Fatal)), ("1h", Ok(()))] {
+        server.call(Method::PUT, "/late/_settings", json!({"gc_deletes": gc_deletes})).await;
+        let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), false).await, &[]).await;
+        assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
+    }
+}
+
 #[tokio::test]
 async fn unexplained_conflict_fails_the_task_and_changes_nothing() {
     let Some(server) = OpenSearch::get().await else { return };

@@ -1,0 +1,109 @@
+//! Keeps a late request from restoring a deleted document, whose version the server forgets after `index.gc_deletes`.
+//!
+//! A sink that deletes writes each partition's documents through an alias, with `require_alias`. A task replaces the
+//! alias when it gets the partition and after a request without a result. The server then rejects all older requests.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+
+use connect_api::{Config, Error, Result, SinkOffsets, Text, TopicPartition};
+use md5::{Digest, Md5};
+use reqwest::Method;
+use serde_json::json;
+
+use super::bulk::Writer;
+use super::document::{Operation, Version};
+use super::keys::NULLS;
+use super::server::Server;
+use crate::hex::hex;
+
+/// A full cache is emptied.
+const MAX_CACHED_ALIASES: usize = 65_536;
+/// Without an alias, the server must remember a delete for longer than a connection or a proxy keeps a request.
+const MIN_GC_DELETES_MS: u64 = 3_600_000;
+
+pub(super) struct Fences {
+    connector: String,
+    deletes: bool,
+    /// By partition and index. `None` if the server allows no alias.
+    aliases: BTreeMap<(TopicPartition, Text), Option<Text>>,
+}
+
+impl Fences {
+    pub(super) fn new(connector: &str, config: &Config) -> Fences {
+        Fences { connector: connector.to_owned(), deletes: config.text(NULLS) == "delete", aliases: BTreeMap::new() }
+    }
+
+    pub(super) fn covers(&self, operation: &Operation<'_>) -> bool {
+        self.deletes && operation.version != Version::None
+    }
+
+    /// Gives the operation its alias. `start` has offsets that are safe to commit.
+    pub(super) async fn guard(&mut self, writer: &Writer, it: &mut Operation<'_>, start: &SinkOffsets) -> Result<()> {
+        let key = (it.record.origin.partition.clone(), it.index.clone());
+        if let Some(alias) = self.aliases.get(&key) {
+            it.alias.clone_from(alias);
+            return Ok(());
+        }
+        it.alias = self.replace(&writer.server, &key.0, &key.1).await?;
+        if it.alias.is_some() {
+            // This fails if the partition has a newer owner. One that comes later removes the alias.
+            writer.host.commit(start.clone()).await?;
+        } else {
+            check_gc_deletes(&writer.server, &key.1).await?;
+        }
+        if self.aliases.len() >= MAX_CACHED_ALIASES {
+            self.aliases.clear();
+        }
+        self.aliases.insert(key, it.alias.clone());
+        Ok(())
+    }
+
+    /// Makes the next operation of each of these partitions replace its alias.
+    pub(super) fn expire(&mut self, is_affected: impl Fn(&TopicPartition) -> bool) {
+        self.aliases.retain(|(partition, _), _| !is_affected(partition));
+    }
+
+    async fn replace(&self, server: &Server, partition: &TopicPartition, index: &str) -> Result<Option<Text>> {
+        let owner = Md5::digest(format!("{}/{}", self.connector, partition.topic));
+        let prefix = format!("{index}.vltava-{}-{}-", hex(&owner[..6]), partition.partition);
+        let alias = format!("{prefix}{:x}", RandomState::new().hash_one(index));
+        let actions = json!({"actions": [
+            {"remove": {"index": index, "alias": format!("{prefix}*")}},
+            {"add": {"index": index, "alias": alias}},
+        ]});
+        let response = server.call(Method::POST, &["_aliases"], actions.to_string().into()).await?;
+        if !response.is_success() {
+            return Ok(None);
+        } else if response.body["acknowledged"] == false {
+            return Err(Error::failed(format!("not all nodes have acknowledged the alias {alias}; check the cluster")));
+        }
+        // The user may lack privileges for this name, and Elasticsearch before 7.10 lacks the parameter.
+        let (path, body) = ([&*alias, "_update", &*alias], br#"{"doc":{}}"#.to_vec());
+        let probe = server.request(Method::POST, &path, body, Some(("require_alias", "true"))).await?;
+        Ok((probe.error_type() == "document_missing_exception").then(|| alias.into()))
+    }
+}
+
+/// For an index without an alias: warns about a short `index.gc_deletes`, and fails once a request may be late.
+async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
+    let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
+    let is_long = |it: &serde_json::Value| it["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS);
+    if response.body.as_object().is_some_and(|indices| !indices.is_empty() && indices.values().all(is_long)) {
+        return Ok(());
+    }
+    let message = format!(
+        "a late request could restore a deleted document of {index}, because the sink cannot write through an alias. \
+         Grant `manage` and `write` on `{index}*`, or set `index.gc_deletes` to 1h or more"
+    );
+    if server.requests_in_doubt() > 0 {
+        return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
+    }
+    server.config.warnings().warn(NULLS, message);
+    Ok(())
+}
+
+fn millis(duration: &str) -> Option<u64> {
+    let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    units.into_iter().find_map(|(unit, ms)| Some(duration.strip_suffix(unit)?.parse::<u64>().ok()?.saturating_mul(ms)))
+}
