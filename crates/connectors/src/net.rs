@@ -57,11 +57,7 @@ pub(crate) async fn client_config(
         return unverified(identity).map_err(|error| ConfigError::new(mode_key, error));
     }
     let roots = match tls.roots {
-        Some(file) => {
-            let bytes = read(file, files).await?;
-            let kind = if is_pem(&bytes) { StoreKind::Pem } else { StoreKind::Java };
-            store::roots(&bytes, kind, tls.roots_password).map_err(|error| unusable(file, error))?
-        }
+        Some(file) => roots(file, tls.roots_password, files).await?,
         None => system_roots(mode_key).await?,
     };
     tls::client_config(ClientTls { identity, roots, checks_name: verify == Verify::Full, choice: Choice::all() })
@@ -96,7 +92,17 @@ pub(crate) fn login_files(text: &str) -> impl Iterator<Item = String> {
     options.filter(|(name, file)| name.ends_with(".location") && !file.is_empty()).map(|(_, file)| file)
 }
 
-async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Option<Identity>, ConfigError> {
+pub(crate) async fn roots(
+    file: ConfiguredFile<'_>,
+    password: Option<&str>,
+    files: &dyn FileAccess,
+) -> Result<Roots, ConfigError> {
+    let bytes = read(file, files).await?;
+    let kind = if is_pem(&bytes) { StoreKind::Pem } else { StoreKind::Java };
+    store::roots(&bytes, kind, password).map_err(|error| unusable(file, error))
+}
+
+pub(crate) async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Option<Identity>, ConfigError> {
     let Some(key_file) = tls.private_key.or(tls.certificate) else { return Ok(None) };
     let key = read(key_file, files).await?;
     let chain = match tls.certificate {
