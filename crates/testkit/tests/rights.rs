@@ -31,7 +31,12 @@ async fn every_row_holds() {
         for check in checks_of(row) {
             let seen = stage.play(row, &check).await;
             let told = format!("{} {}: {seen}", row.name, check.name);
-            let is_same = seen == check.expected;
+            // With an authorizer, Kafka fails the whole request for an unknown topic id.
+            let is_known = !stage.is_own()
+                && matches!(row.api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge)
+                && check.missing == Some(ResourceType::Topic)
+                && seen == "1 UNKNOWN_SERVER_ERROR";
+            let is_same = seen == check.expected || is_known;
             if !stage.is_own() {
                 println!("{} {told}", if is_same { "same" } else { "DIFFERENT" });
             }

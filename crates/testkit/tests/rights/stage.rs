@@ -239,7 +239,8 @@ impl Stage {
 
 /// What an answer shows, in words that are the same for every broker.
 fn seen(row: &Row, check: &Check, things: &Things, heard: &Heard) -> String {
-    if heard.codes.iter().any(|code| DENIALS.contains(code)) {
+    let is_failure = check.missing.is_some() && heard.codes.contains(&ErrorCode::UnknownServerError);
+    if is_failure || heard.codes.iter().any(|code| DENIALS.contains(code)) {
         let mut places: BTreeMap<ErrorCode, usize> = BTreeMap::new();
         heard.codes.iter().for_each(|&code| *places.entry(code).or_default() += 1);
         let mut words: Vec<String> = places.into_iter().map(|(code, places)| refused(places, code)).collect();
