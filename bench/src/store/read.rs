@@ -60,8 +60,9 @@ pub fn kafka(run: &Run<'_>, reads_ahead: bool) -> Result<(), Failure> {
         let cache = "rsm.config.fetch.chunk.cache";
         settings += &format!(
             "{cache}.class=io.aiven.kafka.tieredstorage.fetch.cache.MemoryChunkCache\n{cache}.size={}\n\
-             {cache}.prefetch.max.size=33554432\n{cache}.thread.pool.size=16\n{cache}.retention.ms=1000\n",
-            bytes / 4
+             {cache}.prefetch.max.size={}\n{cache}.thread.pool.size=16\n{cache}.retention.ms=1000\n",
+            bytes / 4,
+            bytes / 16
         );
     }
     let server = Server::start_with(&Program::Kafka(Kafka::find(&run.options.kafka_libs)?), place, &settings)?;

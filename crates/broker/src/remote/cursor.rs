@@ -13,8 +13,9 @@ use super::cache::{Layout, Value, Wanted};
 use super::{Remote, RemoteError};
 use crate::partition::Partition;
 
-/// The chunks that a sequential reader has downloaded ahead of its position.
-const READ_AHEAD_CHUNKS: u32 = 8;
+/// The chunks that a sequential reader has downloaded ahead of its position: a third of the cache, within these limits.
+const MIN_READ_AHEAD_CHUNKS: usize = 8;
+const MAX_READ_AHEAD_CHUNKS: usize = 16;
 /// A larger batch is taken for a corrupt length in a segment without checksums.
 const MAX_UNCHECKED_BATCH_BYTES: usize = 128 * 1024 * 1024;
 
@@ -111,7 +112,8 @@ impl<'c> Cursor<'c> {
 
     /// Requests the next chunks, also across segments, until the cache has no space for them.
     fn read_ahead(&self) -> Option<()> {
-        let mut left = READ_AHEAD_CHUNKS + 1;
+        let chunks = self.remote.cache.capacity / 3 / tiering::CHUNK_BYTES as usize;
+        let mut left = chunks.clamp(MIN_READ_AHEAD_CHUNKS, MAX_READ_AHEAD_CHUNKS) as u32 + 1;
         for piece in self.chain.within(self.offsets.clone()) {
             let slot = self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), true)?;
             if left == 0 {
