@@ -78,6 +78,20 @@ def expire(history: History, member: Member, bucket: Path, writes: int) -> None:
         history.verify()
 
 
+def replicate_diskless(leader: Member, follower: Member, bucket: Path) -> None:
+    with step(f"{follower} follows a diskless topic, and has all its records as the only replica"):
+        history = History([leader, follower], "logs", "diskless.enable")
+        vltava("partitions", "reassign", f"logs:0={leader.id},{follower.id}", *history.server)
+        history.await_replicas(leader, follower)
+        history.write()
+        expect("the bucket has WAL objects", any(bucket.glob("**/wal/*/*")), True)
+        history.await_replicas(leader, follower)
+        vltava("partitions", "reassign", f"logs:0={follower.id}", *history.server)
+        history.await_replicas(follower)
+        history.verify()
+        vltava("topics", "delete", "logs", *history.server)
+
+
 def migrate(members: list[Member], bucket: Path) -> None:
     first, second = members
     with step("Apache Kafka tiers a topic, and both checks pass"):
@@ -90,6 +104,7 @@ def migrate(members: list[Member], bucket: Path) -> None:
     replace(members, first, Kind.VLTAVA)
     move(history, first)
     move(history, second)
+    replicate_diskless(first, second, bucket)
     replace(members, second, Kind.VLTAVA)
     continue_on(history, second)
     expire(history, second, bucket, 2)

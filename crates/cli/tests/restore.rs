@@ -53,28 +53,51 @@ async fn start([a, b, c]: &mut [BrokerProcess; 3]) {
     tokio::join!(a.start(), b.start(), c.start());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
-    let bucket = tempfile::tempdir().unwrap();
-    let (url, ports) = (format!("file://{}", bucket.path().display()), [(); 3].map(|()| free_port()));
+/// Formats three nodes with these stores.
+fn prepare(urls: [&str; 3]) -> [BrokerProcess; 3] {
+    let ports = [(); 3].map(|()| free_port());
     let voters = [0, 1, 2].map(|index| format!("{}@127.0.0.1:{}", index + 1, ports[index])).join(",");
-    let mut nodes = [0, 1, 2].map(|index| {
+    [0, 1, 2].map(|index| {
         let id = (index + 1).to_string();
         let set = [
             ("node.id", id.as_str()),
             ("controller.quorum.voters", &voters),
             ("min.insync.replicas", "2"),
-            ("vltava.store.url", &url),
+            ("vltava.store.url", urls[index]),
             ("vltava.diskless.interval.ms", "20"),
             ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
         ];
         let node = BrokerProcess::prepare(Path::new(PROGRAM), &set);
-        let text = std::fs::read_to_string(node.configuration()).unwrap();
+        let text = std::fs::read_to_string(node.configuration()).expect("the file is accessible");
         let text = text.replace(&node.address_of("CONTROLLER").to_string(), &format!("127.0.0.1:{}", ports[index]));
-        std::fs::write(node.configuration(), text).unwrap();
+        std::fs::write(node.configuration(), text).expect("the file is accessible");
         node.format();
         node
-    });
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_health_names_the_broker_with_another_store() {
+    let buckets = tempfile::tempdir().unwrap();
+    let [one, other] = ["one", "other"].map(|name| format!("file://{}/{name}", buckets.path().display()));
+    let mut nodes = prepare([&one, &format!("{one}/"), &other]);
+    start(&mut nodes).await;
+    let at = nodes[0].address().to_string();
+    let health = || {
+        let output = Command::new(PROGRAM).args(["cluster", "health", "--json", "-b", &at]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(!health().contains("store-mismatch"), "no topic needs the store");
+    vltava(&format!("topics create logs -b {at} --replication-factor 3 --config diskless.enable=true"));
+    let expected = ["store-mismatch".to_owned(), format!("{one} on brokers 1"), format!("{other} on broker 3")];
+    assert!((0..100).map(|_| health()).any(|report| expected.iter().all(|it| report.contains(it))), "{}", health());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let mut nodes = prepare([&url, &url, &url]);
     start(&mut nodes).await;
     let addresses = nodes.each_ref().map(BrokerProcess::address);
     let at = format!("-b {}", addresses[0]);
