@@ -320,8 +320,8 @@ impl Directories {
                 None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
                 None => Err(format!(
                     "no directory in log.dirs has the id {}; restore that directory and restart; if it is lost, elect \
-                     another replica or delete the topic; deleting a tiered topic also deletes its objects, from which \
-                     `vltava restore` can recover it",
+                     another replica or delete the topic; do not delete a tiered or diskless topic, which \
+                     `vltava partitions elect --unclean` rebuilds from the bucket",
                     place.assigned
                 )
                 .into()),

@@ -51,7 +51,8 @@ const INNER_SHARES: &[Share] = &[
 ];
 
 /// A node with an object store scales the other fractions down to make room for these.
-const STORE_SHARES: &[Share] = &[("vltava.store.cache.bytes", 6, 1), ("vltava.store.buffer.bytes", 6, 1)];
+const STORE_SHARES: &[Share] =
+    &[("vltava.store.cache.bytes", 6, 1), ("vltava.store.buffer.bytes", 6, 1), ("vltava.store.max.segments", 5, 208)];
 
 /// The budget where nobody has set one: the other half is for the pages of the logs.
 pub(crate) fn of_machine(bytes: u64) -> i64 {

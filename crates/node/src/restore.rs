@@ -63,6 +63,9 @@ pub struct Restore {
     /// Restore although objects are missing or corrupt.
     #[arg(long)]
     accept_loss: bool,
+    /// Download and check at most this many GiB of tiered segments, newest first. The default is 16.
+    #[arg(long, value_name = "GIB")]
+    verify_gib: Option<u32>,
     /// Print the result as one JSON document.
     #[arg(long)]
     json: bool,
@@ -88,6 +91,7 @@ impl Restore {
         }
         let mut restore = broker::Restore::default();
         (restore.dry_run, restore.accept_loss) = (self.dry_run, self.accept_loss);
+        restore.verify_bytes = self.verify_gib.map(|gib| u64::from(gib) << 30);
         restore.brokers = if is_alone { vec![settings.node_id()] } else { self.brokers };
         restore.format = broker::Format {
             cluster_id: self.cluster_id.unwrap_or_else(|| Uuid::from_random(runtime::random_bytes()).to_string()),
@@ -114,8 +118,7 @@ impl Restore {
             ));
             report.set("cluster_id", cluster_id);
         } else if restored.has_loss() && !self.accept_loss {
-            let remedy =
-                "records are missing, so the node was not formatted; put the objects back, or add --accept-loss";
+            let remedy = "objects are missing or corrupt, so the node was not formatted; put the objects back, or add --accept-loss";
             report.refuse("bucket", store.url(), remedy);
         }
         Ok(report.print(self.json)?)
@@ -150,6 +153,11 @@ fn describe(restored: &Restored) -> Report {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
     restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
+    if restored.unverified_segments > 0 {
+        let segments = counted(restored.unverified_segments, "tiered segment");
+        report.line(format!("the content of {segments} was not checked; raise --verify-gib to check more"));
+    }
+    report.set("unverified_segments", restored.unverified_segments);
     report.set("partitions", partitions);
     report.set("metadata_timestamp", restored.metadata_ms);
     report.set("group_offsets", restored.group_offsets);

@@ -36,6 +36,7 @@ mod directory;
 mod epochs;
 mod error;
 mod format;
+mod gap_filler;
 pub mod inspect;
 mod log;
 mod names;
@@ -58,5 +59,6 @@ pub use log::{
 pub use log::{CleanerPosition, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
+pub use gap_filler::GapFiller;
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};
 pub use segment::Room;

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use types::{LeaderEpoch, NO_EPOCH, Offset};
 
-use crate::wal::{Mark, Section};
+use crate::wal::{Mark, Section, StoredLog};
 
 /// The extent of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +47,24 @@ pub struct Plan {
     pub gaps: Vec<Range<Offset>>,
     /// The highest leader epoch in any object.
     pub highest_epoch: LeaderEpoch,
+}
+
+impl Plan {
+    /// Adds a gap if the log ends before the offset in its latest receipt.
+    pub fn compare_with(&mut self, stored: StoredLog, mark: Mark) {
+        // A later leader may have truncated the log, but not below the start of its epoch.
+        let end = match self.highest_epoch {
+            epoch if epoch <= stored.leader_epoch => stored.end,
+            epoch if epoch == mark.leader_epoch => stored.end.min(mark.epoch_start),
+            _ => return,
+        };
+        self.highest_epoch = self.highest_epoch.max(stored.leader_epoch);
+        let missing = self.offsets.end.max(stored.start)..end;
+        match self.gaps.last_mut().filter(|last| last.start >= self.offsets.end) {
+            Some(last) => last.end = last.end.max(end),
+            None => self.gaps.extend(Some(missing).filter(|it| !it.is_empty())),
+        }
+    }
 }
 
 /// Finds the log in the segments and sections of one partition.

@@ -3,6 +3,7 @@
 //! ```text
 //!  WAL object   sections of unchanged batches | metadata offset 8, one entry for each section | trailer
 //!  marks        one entry for each partition | trailer
+//!  receipt      metadata offset 8, has marks 1, count 4, that many offsets backups, one entry for each log | trailer
 //!  trailer      length of the entries 4 | their CRC-32C 4 | version 2 | magic 4
 //! ```
 //!
@@ -20,6 +21,8 @@ const TRAILER_BYTES: usize = 14;
 const VERSION: u16 = 0;
 const WAL_MAGIC: &[u8; 4] = b"VWAL";
 const MARKS_MAGIC: &[u8; 4] = b"VMRK";
+const RECEIPT_MAGIC: &[u8; 4] = b"VRCT";
+const STORED_LOG_BYTES: usize = 40;
 const SECTION_BYTES: usize = 76;
 const MARK_BYTES: usize = 48;
 const REFERENCE_BYTES: usize = 40;
@@ -256,6 +259,60 @@ pub fn decode_marks(bytes: &[u8]) -> Result<Marks, WalError> {
     Ok(marks.collect())
 }
 
+/// The offsets of one partition that a leader knew to be in the bucket. The greater of two is the later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredLog {
+    /// The leader's epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset after the last stored record.
+    pub end: Offset,
+    /// The log start offset.
+    pub start: Offset,
+}
+
+/// What one broker has put into the bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The offset of its newest metadata backup.
+    pub metadata_offset: Option<Offset>,
+    /// It has written a marks object.
+    pub has_marks: bool,
+    /// The leader epoch of its newest backup of each partition of `__consumer_offsets`.
+    pub offsets: BTreeMap<i32, LeaderEpoch>,
+    /// The tiered partitions that it has led.
+    pub logs: BTreeMap<Key, StoredLog>,
+}
+
+impl Receipt {
+    /// The object's content.
+    pub fn encode(&self) -> Bytes {
+        let mut out = self.metadata_offset.unwrap_or(-1).to_be_bytes().to_vec();
+        out.put_u8(self.has_marks.into());
+        out.put_u32(self.offsets.len() as u32);
+        self.offsets.iter().flat_map(|(number, epoch)| [number, epoch]).for_each(|it| out.put_i32(*it));
+        for (key, log) in &self.logs {
+            put_key(*key, &mut out);
+            out.put_i32(log.leader_epoch);
+            [log.end, log.start].into_iter().for_each(|it| out.put_i64(it));
+        }
+        seal(out, RECEIPT_MAGIC)
+    }
+
+    /// Reads the object.
+    pub fn decode(bytes: &[u8]) -> Result<Receipt, WalError> {
+        let content = unseal(bytes, bytes.len() as u64, RECEIPT_MAGIC)?;
+        let (mut head, rest) = content.split_at_checked(13).ok_or(WalError::Corrupt)?;
+        let (metadata_offset, has_marks) = (Some(head.get_i64()).filter(|it| *it >= 0), head.get_u8() != 0);
+        let (offsets, logs) = rest.split_at_checked(head.get_u32() as usize * 8).ok_or(WalError::Corrupt)?;
+        let offsets = entries(offsets, 8)?.map(|mut it| (it.get_i32(), it.get_i32())).collect();
+        let logs = entries(logs, STORED_LOG_BYTES)?.map(|mut it| {
+            (get_key(&mut it), StoredLog { leader_epoch: it.get_i32(), end: it.get_i64(), start: it.get_i64() })
+        });
+        Ok(Receipt { metadata_offset, has_marks, offsets, logs: logs.collect() })
+    }
+}
+
 /// The batches whose last offset is in this range.
 pub fn batches_in(records: &Bytes, offsets: Range<Offset>) -> Bytes {
     let length_below = |offset: Offset| -> usize {
@@ -321,6 +378,9 @@ mod tests {
         }
         let marks = Marks::from([(key, Mark { leader_epoch: 1, epoch_start: 2, log_start: 3, tiered_end: 4 })]);
         assert_eq!(decode_marks(&encode_marks(&marks)), Ok(marks));
+        let logs = [(key, StoredLog { leader_epoch: 1, end: 3, start: 2 })].into();
+        let receipt = Receipt { metadata_offset: Some(4), has_marks: true, offsets: [(5, 6)].into(), logs };
+        assert_eq!(Receipt::decode(&receipt.encode()), Ok(receipt));
         let referral = Referral { stored_end: 9, references: vec![reference; 2] };
         assert_eq!(Referral::decode(&referral.encode()), Ok(referral));
     }

@@ -33,7 +33,7 @@ pub(crate) struct Uploads {
     pub(crate) changed: Notify,
     /// A high watermark waits for the next upload.
     pub(crate) is_urgent: AtomicBool,
-    /// Appended since the last object was started.
+    /// The bytes for the next object.
     pub(crate) waiting_bytes: AtomicUsize,
     pub(crate) object_bytes: AtomicUsize,
     /// Appended since the route of mode `auto` was chosen.
@@ -44,6 +44,8 @@ pub(crate) struct Uploads {
     /// A partition has become diskless, and the metadata backup must say so.
     pub(crate) needs_backup: Notify,
     pub(crate) log_start_moved: Notify,
+    /// The bucket has an object that no receipt covers.
+    pub(crate) stored: Notify,
     /// At most one for each partition.
     pub(crate) awaiting_marks: Mutex<Vec<oneshot::Sender<()>>>,
     /// Written while an object's sections are released, so that one response refers to all of them.
@@ -298,6 +300,15 @@ impl Partition {
             let led = state.led.as_ref().filter(|_| state.is_backed_up)?;
             Some((led.run.clone(), led.cursor, led.awaits_tiering))
         })
+    }
+
+    /// About the bytes that no upload has read yet, up to `max_bytes`.
+    pub(crate) fn unread_bytes(&self, max_bytes: u32) -> u32 {
+        match self.with_diskless(|state| Some(state.led.as_ref()?.cursor)) {
+            Some(cursor) if cursor < self.log.closed_end() => max_bytes,
+            Some(cursor) => self.read_own(cursor, max_bytes).ok().flatten().map_or(0, |it| it.length),
+            None => 0,
+        }
     }
 
     /// Skips the records below `tiered_end`, which need no upload. Returns the next offset to upload.

@@ -184,9 +184,13 @@ impl ReplicaPublisher {
                 self.directories.set_aside(&corrupt);
             }
             // A log that could not be opened stays offline until another replica can supply its records.
-            if here.is_none() && (!was_here || place.can_be_fetched) {
+            // An unclean election can also assign it to a new disk, where it is rebuilt from the bucket.
+            let earlier = before.and_then(|topic| topic.partitions.get(&number)?.directory_of(self.node));
+            let is_moved = !place.assigned.is_reserved() && earlier != Some(place.assigned);
+            if here.is_none() && (!was_here || place.can_be_fetched || is_moved) {
+                let is_retry = was_here && place.can_be_fetched;
                 let place = Place { is_new: self.is_started() && !was_here, ..place };
-                here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, was_here);
+                here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);
                 opened.extend(here.clone());
             }
             changed.extend(here.map(|here| (here, &**registration)));
@@ -230,6 +234,7 @@ impl ReplicaPublisher {
                 }
                 let partition = Arc::new(partition);
                 self.set_diskless(&partition, config);
+                self.wal.iter().for_each(|wal| wal.note_opened(&partition, place));
                 Some(partition)
             }
             // The first attempt has logged the reason.

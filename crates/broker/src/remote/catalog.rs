@@ -184,6 +184,13 @@ impl SharedCatalog {
 }
 
 impl Remote {
+    /// Fails if the catalog has no memory for another segment.
+    pub(crate) fn check_catalog_limit(&self) -> Result<(), RemoteError> {
+        let (limit, mut count) = (self.logs.settings.get_long("vltava.store.max.segments") as usize, 0);
+        self.catalog.each(|_, partition| count += partition.all().len());
+        if count < limit { Ok(()) } else { Err(RemoteError::TooManySegments(limit)) }
+    }
+
     /// Creates the topic unless it exists.
     pub(crate) async fn create_catalog(&self) -> Result<(), RemoteError> {
         if self.logs.cluster.image().topic(CATALOG_TOPIC).is_some() {

@@ -68,6 +68,11 @@ pub(crate) enum RemoteError {
     Catalog(ErrorCode),
     #[error("no segment has offset {0}; put its objects back, or delete the records up to the next segment")]
     Gap(Offset),
+    #[error(
+        "the cluster has reached the limit of {0} remote segments, so new segments stay on the disks; raise \
+         vltava.store.max.segments or vltava.memory.bytes, or lower the retention of tiered topics"
+    )]
+    TooManySegments(usize),
     #[error("__remote_log_metadata is still being read")]
     Loading,
     #[error("the data is not in the cache")]

@@ -51,7 +51,9 @@ impl Leader<'_> {
             Ok(()) => self.copied_end = draft.segment.end,
             Err(_) => self.failed_copy = Some(draft),
         }
-        copied.map(|()| true)
+        copied?;
+        self.remote.logs.partitions.activity().uploads.stored.notify_one();
+        Ok(true)
     }
 
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
@@ -74,6 +76,9 @@ impl Leader<'_> {
     }
 
     async fn draft(&self, chain: &Chain, local: LocalSegment, replaces: bool) -> Result<Draft, RemoteError> {
+        if !replaces {
+            self.remote.check_catalog_limit()?;
+        }
         let (log, offsets) = (self.partition.log().clone(), local.offsets.clone());
         let read = move || {
             // A power failure must not leave the store with records that the log lacks.

@@ -35,7 +35,7 @@ impl Wal {
         self.logs.settings.get_bool("vltava.backup.enable")
     }
 
-    fn succeeded(&self, result: Result<(), Failure>) -> bool {
+    pub(super) fn succeeded(&self, result: Result<(), Failure>) -> bool {
         let Err(error) = result else { return true };
         self.counts.backup_failures.add(1);
         // The store and the owner check log their own failures.
@@ -80,6 +80,7 @@ impl Wal {
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.store.put(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
+            self.note_backup(|it| it.metadata_offset = Some(offset));
         }
         *uploaded = image;
         waiting.iter().for_each(|it| it.note_backed_up());
@@ -125,6 +126,7 @@ impl Wal {
             let Some(content) = self.blocking(encode).await? else { continue };
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
             self.store.put(&objects::version(&directory, epoch.into()), content).await?;
+            self.note_backup(|it| _ = it.offsets.insert(number, epoch));
             if uploaded.insert(number, (epoch, end)).is_none_or(|before| before.0 != epoch) {
                 objects::prune(&self.store, &directory).await?;
             }
@@ -143,7 +145,7 @@ impl Wal {
     /// A broker keeps the marks of partitions that it led before, because their new leaders may have written none.
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
-        let name = format!("{}/{}-{}", objects::MARKS, self.incarnation(Duration::MAX).await?, self.logs.node);
+        let name = objects::marks(self.incarnation(Duration::MAX).await?, self.logs.node);
         if uploaded.is_none() {
             *uploaded = Some(objects::read_marks(&self.store, &name).await?.unwrap_or_default());
         }
@@ -155,6 +157,7 @@ impl Wal {
         if uploaded.as_ref() != Some(&marks) {
             self.incarnation(OWNER_LEASE).await?;
             self.store.put(&name, encode_marks(&marks)).await?;
+            self.note_backup(|it| it.has_marks = true);
             *uploaded = Some(marks);
         }
         Ok(())
@@ -175,9 +178,11 @@ impl Wal {
             }
         };
         let all = async {
-            tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets())
+            let ((), metadata, marks, offsets) =
+                tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets());
+            metadata.and(marks).and(offsets).and(self.write_receipt().await)
         };
-        if !matches!(tasks::timeout(FLUSH_TIMEOUT, all).await, Some(((), Ok(()), Ok(()), Ok(())))) {
+        if !matches!(tasks::timeout(FLUSH_TIMEOUT, all).await, Some(Ok(()))) {
             tracing::warn!("stopping before the bucket is up to date; keep this broker's disks");
         }
     }

@@ -10,7 +10,9 @@
 mod backup;
 mod objects;
 mod rebuild;
+mod receipts;
 mod restore;
+mod segments;
 mod survey;
 mod sweeper;
 mod uploader;
@@ -71,6 +73,7 @@ pub(crate) struct Wal {
     owner: Mutex<Option<(u64, Instant)>>,
     rebuilds: rebuild::Rebuilds,
     backed_up: backup::BackedUp,
+    receipt: receipts::OwnReceipt,
     counts: Counts,
 }
 
@@ -101,6 +104,7 @@ impl Wal {
             rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),
+            receipt: receipts::OwnReceipt::default(),
             counts: Counts::default(),
             remote,
             groups,
@@ -114,6 +118,7 @@ impl Wal {
         self.background.spawn(self.clone().keep_metadata_backed_up());
         self.background.spawn(self.clone().keep_offsets_backed_up());
         self.background.spawn(self.clone().keep_marks_backed_up());
+        self.background.spawn(self.clone().keep_receipt_written());
         self.background.spawn(self.clone().keep_sweeping());
         self.background.spawn(self.clone().keep_rebuilding());
     }

@@ -5,6 +5,7 @@
 //!  <incarnation>/metadata/<offset>                        a KRaft snapshot; 0 is the one that a restore has made
 //!  <incarnation>/offsets/<partition>/<leader epoch>       a record batch with the offsets of one group coordinator
 //!  marks/<incarnation>-<broker>                           log start and tiered offsets
+//!  receipts/<incarnation>-<broker>                        what the broker has written; broker -1 is the restore
 //!  keep/<topic id>/<partition>/<leader epoch>             empty; WAL objects of earlier epochs are not deleted
 //! ```
 
@@ -15,12 +16,12 @@ use bytes::Bytes;
 use groups::GroupRecord;
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Directory, Key, Marks, ObjectId, Reference, WalError, decode_marks};
-use types::{LeaderEpoch, TimestampMs};
+use types::{LeaderEpoch, NodeId, TimestampMs};
 
 use crate::fetchers::Downloads;
 use crate::tasks;
 
-pub(super) const MARKS: &str = "vltava/marks";
+const MARKS: &str = "vltava/marks";
 const KEEP: &str = "vltava/keep";
 pub(super) const MAX_BACKUP_BYTES: u64 = 1 << 30;
 pub(super) const MAX_REQUESTS_IN_FLIGHT: usize = 32;
@@ -36,6 +37,10 @@ pub(super) fn metadata(incarnation: u64) -> String {
 
 pub(super) fn offsets(incarnation: u64, partition: i32) -> String {
     format!("vltava/{incarnation}/offsets/{partition}")
+}
+
+pub(super) fn marks(incarnation: u64, broker: NodeId) -> String {
+    format!("{MARKS}/{incarnation}-{broker}")
 }
 
 /// Versions sort by their names, so a late PUT never replaces a newer backup.
@@ -55,7 +60,7 @@ pub(super) async fn list_kept(store: &Store) -> Result<Vec<(Key, LeaderEpoch)>, 
     Ok(store.list(KEEP).await?.iter().filter_map(|it| parse(&it.name)).collect())
 }
 
-fn corrupt(name: &str, reason: impl Display) -> StoreError {
+pub(super) fn corrupt(name: &str, reason: impl Display) -> StoreError {
     StoreError::new(
         ErrorKind::Corrupt,
         format!("cannot decode {name}: {reason}; replace the object with a copy, or delete it"),
@@ -169,11 +174,14 @@ pub(super) fn encode_offsets(
     now_ms: TimestampMs,
 ) -> Result<Bytes, String> {
     let mut builder = BatchBuilder::new(0).leader_epoch(epoch);
-    for record in records {
+    // The tombstone tells a backup without offsets from a truncated one. It also keeps a rebuilt log from being empty,
+    // so that its next leader does not need the store.
+    let tombstone = GroupRecord::OffsetCommit { key: Default::default(), value: None };
+    for record in records.iter().chain(records.is_empty().then_some(&tombstone)) {
         let (key, value) = record.to_bytes().map_err(|error| error.to_string())?.unwrap_or_default();
         builder.append(now_ms, Some(&key), value.as_deref(), &[]);
     }
-    if records.is_empty() { Ok(Bytes::new()) } else { builder.build().map_err(|error| error.to_string()) }
+    builder.build().map_err(|error| error.to_string())
 }
 
 fn decode_offsets(bytes: &Bytes) -> Result<Vec<GroupRecord>, Box<dyn std::error::Error + Send + Sync>> {

@@ -10,16 +10,19 @@ use std::time::Duration;
 use config::Settings;
 use groups::GroupRecord;
 use metadata::ClusterImage;
+use metadata::controller::RESTORED_EPOCH_STEP;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
 use store::{ErrorKind, Store, StoreError};
-use tiering::wal::Key;
+use tiering::wal::{Key, Receipt};
 use tiering::{Lineage, Owner, PartitionId};
 use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
 
 use super::objects::{self, MAX_BACKUP_BYTES};
+use super::receipts::{self, Receipts};
+use super::segments::{self, Filler};
 use super::survey::survey;
 use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
 use crate::fetchers::Downloads;
@@ -30,8 +33,8 @@ use crate::tasks;
 
 /// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
 const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2));
-/// Added to the leader epochs, for the elections that the backup has missed and clients have seen.
-const EPOCH_MARGIN: LeaderEpoch = 1_000;
+/// Limits the time that a restore of a large bucket takes.
+const DEFAULT_VERIFY_BYTES: u64 = 16 << 30;
 const SURVEY_BYTES: usize = 256 << 20;
 const DOWNLOAD_BYTES: usize = 128 << 20;
 
@@ -47,6 +50,8 @@ pub struct Restore {
     pub dry_run: bool,
     /// Restore although committed records are missing.
     pub accept_loss: bool,
+    /// The most bytes of remote segments that are downloaded and checked. The default is 16 GiB.
+    pub verify_bytes: Option<u64>,
 }
 
 /// What the bucket holds.
@@ -63,6 +68,8 @@ pub struct Restored {
     pub brokers: BTreeSet<NodeId>,
     /// What is corrupt or missing, beside the gaps.
     pub unreadable: Vec<String>,
+    /// The remote segments whose content was not checked, because of [`Restore::verify_bytes`].
+    pub unverified_segments: usize,
     /// The node's directories were formatted.
     pub is_formatted: bool,
 }
@@ -129,6 +136,8 @@ struct Backup {
     ends: BTreeMap<Key, (Offset, LeaderEpoch)>,
     /// By partition of `__consumer_offsets`.
     offsets: BTreeMap<i32, Vec<GroupRecord>>,
+    receipts: Receipts,
+    fillers: Vec<(Key, Filler)>,
     report: Restored,
 }
 
@@ -171,7 +180,7 @@ impl Restore {
         let (listed, mut backup) = (store.list(&previous).await?, Backup::open(store, owner.incarnation).await?);
         let is_prepared = backup.incarnation == incarnation && !self.dry_run;
         if !is_prepared {
-            backup.read(store, now_ms).await?;
+            backup.read(store, self.verify_bytes, now_ms).await?;
         }
         if self.dry_run || backup.report.has_loss() && !self.accept_loss {
             backup.report.brokers = brokers_in(&self.initial_records(&backup));
@@ -191,18 +200,19 @@ impl Restore {
             let relisted = store.list(&previous).await?;
             if !relisted.iter().map(|it| &it.name).eq(listed.iter().map(|it| &it.name)) {
                 backup = Backup::open(store, incarnation - 1).await?;
-                backup.read(store, now_ms).await?;
+                backup.read(store, self.verify_bytes, now_ms).await?;
                 if backup.report.has_loss() && !self.accept_loss {
                     return Ok((backup.report, None));
                 }
             }
-            for key in &backup.unknown {
-                store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
-            }
+            backup.accept_loss(store).await?;
+            let mut receipt = Receipt::default();
             for (number, records) in &backup.offsets {
                 let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
                 store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
+                receipt.offsets.insert(*number, 0);
             }
+            store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
             let (records, last_contained_ms) = (self.initial_records(&backup), backup.report.metadata_ms);
             let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms };
             let content =
@@ -244,7 +254,9 @@ impl Restore {
                 topic_id: old.topic_id,
                 partition_id: old.partition_id,
                 leader: NO_NODE,
-                leader_epoch: old.leader_epoch.max(stored_epoch).saturating_add(EPOCH_MARGIN),
+                // At least one step higher, for the elections that the backup has missed and clients have seen.
+                leader_epoch: (old.leader_epoch.max(stored_epoch) / RESTORED_EPOCH_STEP + 2)
+                    .saturating_mul(RESTORED_EPOCH_STEP),
                 partition_epoch: 0,
                 isr: replicas.iter().copied().take(1).collect(),
                 directories: vec![Uuid::DIRECTORY_UNASSIGNED; replicas.len().min(old.directories.len())],
@@ -278,7 +290,7 @@ async fn read_owner(store: &Store) -> Result<Owner, RestoreError> {
 impl Backup {
     /// Reads the newest metadata up to this incarnation. A restore that was interrupted has left none.
     async fn open(store: &Store, latest_incarnation: u64) -> Result<Backup, RestoreError> {
-        let mut incarnation = latest_incarnation;
+        let (mut incarnation, receipts) = (latest_incarnation, Receipts::read(store).await?);
         let (checkpoint, metadata_offset) = loop {
             if let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? {
                 let offset = name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
@@ -301,12 +313,60 @@ impl Backup {
             unknown: BTreeSet::new(),
             ends: BTreeMap::new(),
             offsets: BTreeMap::new(),
+            receipts,
+            fillers: Vec::new(),
             report,
         })
     }
 
-    async fn read(&mut self, store: &Store, now_ms: TimestampMs) -> Result<(), StoreError> {
-        self.read_partitions(store).await?;
+    /// Reports the backups that a receipt lists and the bucket lacks.
+    async fn check_receipts(&mut self, store: &Store) -> Result<(), StoreError> {
+        let (Receipts { all, corrupt }, missing) = (&self.receipts, &mut self.report.unreadable);
+        missing.extend(corrupt.iter().filter(|it| it.0 >= self.incarnation).map(|it| it.1.clone()));
+        let newest = all.iter().filter_map(|it| Some((it.0, it.2.metadata_offset?))).max();
+        if let Some((incarnation, offset)) = newest.filter(|it| *it > (self.incarnation, self.metadata_offset)) {
+            missing.push(objects::version(&objects::metadata(incarnation), offset));
+        }
+        let directory = format!("vltava/{}/offsets", self.incarnation);
+        let listed = objects::retried(|| store.list(&directory)).await?;
+        for (incarnation, broker, receipt) in all {
+            if *incarnation != self.incarnation {
+                continue;
+            }
+            let marks = objects::marks(*incarnation, *broker);
+            if receipt.has_marks && objects::read_marks(store, &marks).await?.is_none() {
+                missing.push(marks);
+            }
+            for (number, epoch) in &receipt.offsets {
+                let directory = objects::offsets(*incarnation, *number);
+                let (name, prefix) = (objects::version(&directory, (*epoch).into()), directory + "/");
+                let newest = listed.iter().rfind(|it| it.name.starts_with(&prefix));
+                missing.extend(newest.is_none_or(|it| (&it.name, it.size) <= (&name, 0)).then_some(name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets consumers pass what is lost, and keeps the objects that may still have some of it.
+    async fn accept_loss(&self, store: &Store) -> Result<(), StoreError> {
+        for key in &self.unknown {
+            store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
+        }
+        for object in &self.report.unreadable {
+            segments::set_aside(store, object).await?;
+        }
+        for (key, filler) in &self.fillers {
+            store.put(&objects::keep(*key, self.ends[key].1.saturating_add(1)), Default::default()).await?;
+            for (name, content) in filler {
+                store.put(name, content.clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(&mut self, store: &Store, verify_bytes: Option<u64>, now_ms: TimestampMs) -> Result<(), StoreError> {
+        self.check_receipts(store).await?;
+        self.read_partitions(store, verify_bytes.unwrap_or(DEFAULT_VERIFY_BYTES)).await?;
         let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
         for number in 0..coordinators {
             let mut records = objects::read_offsets(store, self.incarnation, number).await?;
@@ -317,7 +377,7 @@ impl Backup {
         Ok(())
     }
 
-    async fn read_partitions(&mut self, store: &Store) -> Result<(), StoreError> {
+    async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
         let (mut tiered, report) = (Vec::new(), &mut self.report);
         for topic in self.image.topics().filter(|it| !types::is_internal(&it.name) && it.name != CATALOG_TOPIC) {
             for &partition in topic.partitions.keys() {
@@ -336,6 +396,7 @@ impl Backup {
         let (downloads, latest) = (Downloads::new(store.clone(), DOWNLOAD_BYTES), self.latest_incarnation);
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+            report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
             found.verify(&downloads).await?;
             found
                 .last_seen
@@ -345,6 +406,10 @@ impl Backup {
             for inventory in found.partitions {
                 let (plan, id) = (inventory.plan(), inventory.id);
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
+                for gap in &plan.gaps {
+                    let filler = segments::filler(store, &id, &inventory.segments, gap.clone()).await?;
+                    self.fillers.extend(filler.map(|it| (id.key(), it)));
+                }
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
                 report.partitions.push(RestoredPartition {
                     topic: id.topic.to_string(),

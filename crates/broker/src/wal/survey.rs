@@ -1,4 +1,4 @@
-//! Reads what the bucket holds of some partitions: the directories of the WAL objects, the marks and the manifests.
+//! Reads what the bucket holds of some partitions: the receipts, the WAL directories, the marks and the manifests.
 //!
 //! It reads in that order. An object that a sweeper deletes meanwhile is then covered by what is read later.
 
@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use store::{ErrorKind, Store, StoreError};
 use tiering::rebuild::{self, Plan, Span};
-use tiering::wal::{Key, Mark, Section};
-use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_MANIFEST_BYTES, Manifest, PartitionId, Segment};
+use tiering::wal::{Key, Mark, Section, StoredLog};
+use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
 use types::{NO_EPOCH, Offset};
 
 use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
+use super::receipts::Receipts;
+use super::segments::{self, read_indexes, read_manifest};
 use crate::fetchers::Downloads;
 use crate::tasks;
 
@@ -25,11 +27,15 @@ pub(super) struct Inventory {
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) sections: Vec<Section>,
     pub(super) mark: Mark,
+    stored: Option<StoredLog>,
 }
 
 impl Inventory {
     pub(super) fn plan(&self) -> Plan {
-        rebuild::plan(&self.segments.iter().map(|it| span(it)).collect::<Vec<_>>(), &self.sections, self.mark)
+        let spans: Vec<_> = self.segments.iter().map(|it| span(it)).collect();
+        let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
+        self.stored.into_iter().for_each(|stored| plan.compare_with(stored, self.mark));
+        plan
     }
 }
 
@@ -47,6 +53,30 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Downloads the newest segments that fit into `bytes`, and drops the corrupt ones. Returns how many did not fit.
+    pub(super) async fn verify_segments(&mut self, store: &Store, bytes: &mut u64) -> Result<usize, StoreError> {
+        let mut all = Vec::new();
+        for (index, inventory) in self.partitions.iter().enumerate() {
+            let start = inventory.plan().offsets.start;
+            all.extend(inventory.segments.iter().filter(|it| it.end > start).map(|it| (index, it.clone())));
+        }
+        all.sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
+        let count = all.len();
+        all.retain(|it| bytes.checked_sub(it.1.size.into()).map(|left| *bytes = left).is_some());
+        for some in all.chunks(MAX_REQUESTS_IN_FLIGHT) {
+            let paths = some.iter().map(|(index, segment)| segment.path(&self.partitions[*index].id));
+            let checks: Vec<_> = paths.map(|path| segments::verify(store, path)).collect();
+            let results = tasks::join_all(checks).await;
+            for ((index, segment), result) in some.iter().zip(results) {
+                let (Some(name), inventory) = (result?, &mut self.partitions[*index]) else { continue };
+                inventory.segments.retain(|it| it.id != segment.id);
+                self.unreadable.push(name);
+                self.unreadable.extend(check_last_segment(store, inventory).await?);
+            }
+        }
+        Ok(count - all.len())
+    }
+
     /// Downloads the sections of every partition's log, and drops the corrupt ones.
     pub(super) async fn verify(&mut self, downloads: &Downloads) -> Result<(), StoreError> {
         let mut planned: Vec<_> =
@@ -86,6 +116,7 @@ pub(super) async fn survey(
 ) -> Result<Survey, StoreError> {
     let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
     let (mut survey, mut count) = (Survey::default(), 0);
+    let receipts = Receipts::read(store).await?;
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
     let (earlier_marks, mut is_tight) = (objects::read_all_marks(store).await?.0, false);
     let is_untiered =
@@ -125,6 +156,7 @@ pub(super) async fn survey(
         segments: Vec::new(),
         sections: sections.remove(&id.key()).unwrap_or_default(),
         mark: marks.get(&id.key()).copied().unwrap_or_default(),
+        stored: receipts.log(id.key()),
     }));
     for some in survey.partitions.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
         let reads: Vec<_> = some.iter_mut().map(|it| read_segments(store, it)).collect();
@@ -157,24 +189,20 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
             }
         }
     }
-    // The log starts with the epochs and producers in the last segment's indexes.
+    corrupt.extend(check_last_segment(store, inventory).await?);
+    Ok(corrupt)
+}
+
+/// The log starts with the epochs and producers in the last segment's indexes. Returns the names of corrupt ones.
+async fn check_last_segment(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
+    let mut corrupt = Vec::new();
     while let Some(last) = inventory.plan().last_segment {
         let path = inventory.segments[last].path(&inventory.id);
-        if objects::if_readable(objects::retried(|| check_indexes(store, &path)).await)?.is_some() {
+        if objects::if_readable(read_indexes(store, &path).await)?.is_some() {
             break;
         }
         corrupt.push(format!("{path}{INDEXES_SUFFIX}"));
         inventory.segments.remove(last);
     }
     Ok(corrupt)
-}
-
-async fn read_manifest(store: &Store, path: &str) -> Result<Manifest, StoreError> {
-    objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |it| Manifest::decode(it)).await
-}
-
-async fn check_indexes(store: &Store, path: &str) -> Result<(), StoreError> {
-    let manifest = read_manifest(store, path).await?;
-    let indexes = store.get(&format!("{path}{INDEXES_SUFFIX}"), tiering::MAX_INDEXES_BYTES).await?;
-    manifest.sections(&indexes).map(drop).map_err(|error| StoreError::new(ErrorKind::Corrupt, error.to_string()))
 }

@@ -88,6 +88,7 @@ impl Uploader {
                 let releasing = uploader.wal.uploads().releasing.write();
                 parts.iter().for_each(|it| it.partition.finish_upload(&it.run, &it.section, it.read_at));
                 drop((releasing, slot, done.send(())));
+                uploader.wal.uploads().stored.notify_one();
             });
         }
     }
@@ -110,7 +111,7 @@ impl Uploader {
     /// Reads the sections of the next object. A partition that has more goes to the back of the queue.
     fn collect(&self, object: ObjectId) -> Vec<Part> {
         let (uploads, logs) = (self.wal.uploads(), &self.wal.logs);
-        uploads.is_urgent.store(false, Ordering::SeqCst);
+        let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
         uploads.waiting_bytes.store(0, Ordering::Relaxed);
         let (queued, mut parts, mut left) = (uploads.queue.lock().len(), Vec::new(), self.object_bytes);
         for _ in 0..queued {
@@ -124,7 +125,9 @@ impl Uploader {
             }
             partition.resume_uploads();
             if left == 0 || parts.len() >= MAX_SECTIONS {
-                uploads.waiting_bytes.store(self.object_bytes, Ordering::Relaxed);
+                uploads.is_urgent.fetch_or(was_urgent, Ordering::SeqCst);
+                let waiting = if left == 0 { self.queued_bytes() } else { self.object_bytes };
+                uploads.waiting_bytes.store(waiting, Ordering::Relaxed);
                 break;
             }
         }
@@ -140,6 +143,20 @@ impl Uploader {
             position += section.reference.length;
         }
         parts
+    }
+
+    /// What a full object has left behind. A backlog is uploaded at once, and a small rest waits for more records.
+    fn queued_bytes(&self) -> usize {
+        let queued: Vec<_> = self.wal.uploads().queue.lock().iter().filter_map(|it| it.upgrade()).collect();
+        let mut bytes = 0;
+        for partition in queued {
+            if bytes >= self.object_bytes {
+                break;
+            }
+            // A read returns whole batches, so it needs a higher limit to reach the size of an object.
+            bytes += partition.unread_bytes(2 * self.object_bytes as u32) as usize;
+        }
+        bytes
     }
 
     fn read(

@@ -23,6 +23,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The memory limit for records and indexes that were read from the store, in bytes."
     "vltava.store.buffer.bytes" Long = Is("268435456"), AtLeast(25165824), Medium, ReadOnly, Yes;
         "The memory limit for records that are being uploaded to the store, in bytes."
+    "vltava.store.max.segments" Int = Is("50000000"), AtLeast(1), Medium, ReadOnly, Yes;
+        "The limit on the remote segments of the whole cluster, which every broker keeps in memory. At the limit, \
+         this broker copies no further segments, and they stay on the disks."
     "vltava.diskless.direct" Str = Is("never"), OneOf(&["never", "auto", "always"]), Medium, ClusterWide, Yes;
         "The default of the topic key with the same name."
     "vltava.diskless.interval.ms" Int = Is("250"), Between(1, 10000), Medium, ReadOnly, Yes;

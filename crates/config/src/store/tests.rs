@@ -92,7 +92,9 @@ fn an_unreadable_layout_never_gives_a_store() {
 fn the_stores_memory_comes_out_of_the_other_limits() {
     let [with, without] = ["file:///a", ""].map(|url| node(&format!("{URL}={url}")).unwrap().0.on_machine(2 << 30));
     assert_eq!(with.get_long("vltava.store.cache.bytes"), 96 << 20);
-    assert_eq!([with, without].map(|it| it.get_long("vltava.work.memory.bytes") >> 20), [149, 192]);
+    assert_eq!([with, without].map(|it| it.get_long("vltava.work.memory.bytes") >> 20), [131, 192]);
+    let smallest = node(&format!("{URL}=file:///a")).unwrap().0.on_machine(0);
+    assert_eq!(smallest.get_long("vltava.store.max.segments"), 100_824);
 }
 
 #[test]

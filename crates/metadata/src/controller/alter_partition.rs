@@ -123,6 +123,9 @@ fn alter_one(
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
+    if draft.options().leader_rebalance && super::rebuilt::has_first_leader(partition) {
+        change.election = super::elections::Election::Preferred;
+    }
     let Some(record) = change.into_record() else {
         return Ok(state_of(partition));
     };

@@ -123,7 +123,7 @@ impl<'c> Draft<'c> {
     }
 
     /// A configuration that topics inherit from the cluster, as it is in force for a topic.
-    fn topic_config(&self, topic: &str, name: &str) -> Option<&Str> {
+    pub fn topic_config(&self, topic: &str, name: &str) -> Option<&Str> {
         let own = self.image.config(&ConfigResource::topic(topic), name);
         own.or_else(|| self.image.config(&ConfigResource::cluster(), name))
     }

@@ -112,7 +112,10 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
         ElectionType::Preferred => Election::Preferred,
         ElectionType::Unclean => Election::Forced,
     };
-    let record = change.into_record();
+    let mut record = change.into_record();
+    if election_type == ElectionType::Unclean && record.as_ref().is_none_or(|it| it.leader < 0) {
+        record = super::rebuilt::elect_on_new_disk(draft, topic, number, partition).or(record);
+    }
     if draft.push_partition_change(record) {
         return Ok(());
     }

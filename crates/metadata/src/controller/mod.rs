@@ -44,6 +44,7 @@ mod placement;
 mod random;
 mod reachability;
 mod reassignment;
+mod rebuilt;
 mod register_broker;
 mod register_controller;
 mod scram_credentials;
@@ -89,6 +90,7 @@ pub use incremental_alter_configs::{ConfigChange, ConfigOperation, IncrementalAl
 pub use options::ControllerOptions;
 pub use reachability::BrokenLinks;
 pub use reassignment::{OngoingReassignment, TopicPartitions, list_partition_reassignments};
+pub use rebuilt::RESTORED_EPOCH_STEP;
 pub use register_broker::{MAX_BROKERS, RegisterBroker};
 pub use register_controller::RegisterController;
 pub use scram_credentials::{AlterScramCredentials, AlteredScramUser, NewScramCredential, scram_record};

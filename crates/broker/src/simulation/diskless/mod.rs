@@ -9,6 +9,7 @@
 //! | W4 | deleting every WAL object loses nothing while an in-sync replica lives |
 //! | W5 | classic partitions never wait for the store |
 
+mod losses;
 mod replication;
 mod restore;
 
@@ -143,7 +144,7 @@ impl World {
         for id in shape.nodes() {
             let format = Format { cluster_id: cluster_id.to_owned(), ..shape.format_of(id) };
             let (report, format) = world
-                .prepare_restore(Restore { format, brokers: brokers.clone(), accept_loss, dry_run: false })
+                .prepare_restore(Restore { format, brokers: brokers.clone(), accept_loss, ..Restore::default() })
                 .unwrap();
             world.replace_disk(id, &format.unwrap_or_else(|| panic!("W1: {report:?}")));
         }

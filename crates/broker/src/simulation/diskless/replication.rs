@@ -57,6 +57,40 @@ fn records_travel_through_one_object_for_each_interval() {
 }
 
 #[test]
+fn objects_are_full_under_load_and_an_idle_cluster_writes_none() {
+    let mut shape = with_store(shape(2));
+    shape.settings.push(("vltava.diskless.object.bytes", "10000"));
+    let mut world = cluster(&shape, &[A, B, C], DISKLESS);
+    world.bucket.set_faults(Faults::latency());
+    for _ in 0..30 {
+        (0..3).for_each(|_| drop(world.begin(world.send(A, &"x".repeat(1_000)))));
+        world.run_for(30);
+    }
+    world.run_for(25_000);
+    assert_eq!(world.replica(A).unwrap().high_watermark(), 90);
+    assert!(world.wal_objects().len() <= 11, "{:?}", world.wal_objects());
+    let puts = world.bucket.stats().puts;
+    world.run_for(15_000);
+    assert_eq!(world.bucket.stats().puts, puts);
+}
+
+#[test]
+fn follower_in_the_leaders_rack_gets_the_records_directly_after_their_upload() {
+    for (rack, is_direct) in [("same", true), ("{host}", false)] {
+        let mut shape = with_store(shape(2));
+        shape.broker_settings.push(("broker.rack", rack));
+        let mut world = cluster(&shape, &[A, B, C], DISKLESS);
+        world.bucket.set_faults(Faults::latency());
+        world.write(A, "first");
+        let (direct, downloaded) = (world.direct_bytes(), world.bucket.stats().get_bytes);
+        assert!(world.timed_write(&"x".repeat(50_000)) >= 100, "W1");
+        assert_eq!(world.direct_bytes() > direct, is_direct);
+        assert_eq!(world.bucket.stats().get_bytes < downloaded + 50_000, is_direct);
+        world.check_bucket();
+    }
+}
+
+#[test]
 fn leader_dies_before_the_put_after_it_and_after_one_followers_get() {
     for (after_ms, is_kept) in [(50, false), (125, true), (400, true)] {
         let mut world = diskless(DISKLESS);

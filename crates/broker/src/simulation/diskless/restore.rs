@@ -28,7 +28,7 @@ impl World {
         self.replica(broker).unwrap().log().roll().unwrap();
     }
 
-    fn commit_for(&mut self, group: &str, committed_offset: i64) {
+    pub(super) fn commit_for(&mut self, group: &str, committed_offset: i64) {
         let partitions = vec![offset_commit_request::Partition { committed_offset, ..Default::default() }];
         let topics = vec![offset_commit_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest {
@@ -68,6 +68,22 @@ fn first_acknowledged_record_of_a_new_topic_is_restored() {
     let mut world = cluster(&with_store(shape(2)), &[A, B, C], DISKLESS);
     world.write(A, "first");
     assert_eq!(world.restored().values(), ["first"], "W1");
+}
+
+#[test]
+fn preferred_replica_leads_a_restored_partition_although_it_starts_last() {
+    let world = diskless(DISKLESS);
+    let mut restored = world.restored_as(&world.shape, "second", false);
+    restored.plan_start(A, WAIT_MS);
+    restored.plan_start(C, 5_000);
+    restored.await_leadership(B);
+    restored.restart(A);
+    restored.wait_for("the first broker keeps leading", 5_000, |it| it.registration().leader == A);
+    assert_eq!(restored.values(), ["first"], "W1");
+    restored.stop(A);
+    restored.restart(A);
+    restored.settle();
+    assert_ne!(restored.registration().leader, A, "later elections wait for their interval");
 }
 
 #[test]

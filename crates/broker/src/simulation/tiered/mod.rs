@@ -11,7 +11,7 @@
 //! | T7 | a cluster that does not own the store neither writes nor deletes segments |
 
 mod compaction;
-mod scenarios;
+pub(super) mod scenarios;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -51,7 +51,7 @@ pub(super) fn put(world: &mut World, key: &str, value: Option<&str>) {
 }
 
 /// Writes a record of a producer's transaction, or with `Err` its marker.
-pub(super) fn transact(world: &mut World, producer: i64, write: Result<(&str, &str), bool>) {
+pub(in crate::simulation) fn transact(world: &mut World, producer: i64, write: Result<(&str, &str), bool>) {
     let (now_ms, mut builder) = (world.clock.now_ms(), BatchBuilder::new(0).producer(producer, 0, 0).transactional());
     match write {
         Ok((key, value)) => _ = builder.append(now_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]),
@@ -73,7 +73,7 @@ pub(super) fn transact(world: &mut World, producer: i64, write: Result<(&str, &s
 }
 
 /// The keys and values that a `read_committed` consumer gets.
-pub(super) fn committed(world: &mut World) -> Vec<(String, Option<String>)> {
+pub(in crate::simulation) fn committed(world: &mut World) -> Vec<(String, Option<String>)> {
     let mut client = world.client("reader");
     let found = world.complete(async move { reader::read_all(&mut client, &(TOPIC.to_owned(), 0), true).await });
     found
@@ -180,6 +180,21 @@ fn local_segments_stay_until_their_copy_has_finished() {
     world.run_for(6_000);
     Auditor::default().check(&world);
     assert_eq!(list(&mut world, -6), 1, "the quota admits one segment");
+}
+
+#[test]
+fn full_catalog_keeps_segments_on_the_disk_until_others_expire() {
+    let mut shape = with_store(shape(1));
+    shape.settings.push(("vltava.store.max.segments", "2"));
+    let mut world = cluster(&shape, &[A], TIERED);
+    write_segments(&mut world, &["a", "b", "c"]);
+    world.run_for(8_000);
+    let problem = world.machine(A).node().unwrap().broker().remote.as_ref().unwrap().problem();
+    assert!(matches!(problem, Some(RemoteError::TooManySegments(2))), "{problem:?}");
+    assert_eq!((segment_objects(&world).len(), world.values().len()), (6, 3));
+    delete_records(&mut world, 1);
+    drain(&mut world);
+    assert_eq!(world.values(), ["b", "c"]);
 }
 
 #[test]

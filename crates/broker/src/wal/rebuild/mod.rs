@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, canary};
 
 use super::{Failure, RETRY_BACKOFF, Wal, first_own_producer_id};
+use crate::directories::Place;
 use crate::partition::{Durability, Partition};
 use crate::tasks;
 
@@ -91,6 +92,16 @@ impl Rebuilds {
 }
 
 impl Wal {
+    /// The only replica is outdated if its old disk is mounted again after a rebuild on another one.
+    pub(crate) fn note_opened(&self, partition: &Partition, place: Place) {
+        if partition.log().is_tiered()
+            && !(place.has_other_replicas || place.is_new || place.assigned.is_reserved())
+            && !self.logs.directories.ids_where(false).contains(&place.assigned)
+        {
+            self.rebuilds.unfinished.lock().insert(partition.remote_key());
+        }
+    }
+
     /// Precedes every change of a replica's role.
     pub(crate) fn cancel_rebuild(&self, partition: &Partition) {
         self.rebuilds.pending.lock().remove(&partition.remote_key());

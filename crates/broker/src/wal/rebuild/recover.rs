@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use groups::GroupRecord;
 use storage::{LogDirectory, StorageError};
 use store::ErrorKind;
 use tiering::rebuild::{Piece, Plan, continuation};
@@ -75,9 +74,7 @@ impl Wal {
     }
 
     async fn recover_offsets(self: &Arc<Self>, incarnation: u64, elected: Elected) -> Result<(), Failure> {
-        // The tombstone keeps the log from being empty, so that its next leader does not need the store.
-        let mut records = vec![GroupRecord::OffsetCommit { key: Default::default(), value: None }];
-        records.extend(objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?);
+        let records = objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?;
         let wal = self.clone();
         self.blocking(move || {
             let Elected { partition, epoch, .. } = &elected;

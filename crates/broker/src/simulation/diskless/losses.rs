@@ -1,0 +1,147 @@
+//! Lost and corrupt objects, and lost disks.
+
+use bytes::Bytes;
+use runtime::Random;
+use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
+
+use super::replication::diskless;
+use super::{DISKLESS, with_store};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
+use crate::simulation::tiered::scenarios::{committed, transact};
+use crate::simulation::world::World;
+use crate::wal::{Restore, Restored};
+
+fn dry_run(world: &mut World, verify_bytes: Option<u64>) -> Option<Restored> {
+    world.prepare_restore(Restore { dry_run: true, verify_bytes, ..Restore::default() }).ok().map(|it| it.0)
+}
+
+fn flipped(bytes: &Bytes, position: usize) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    bytes[position] ^= 1;
+    bytes.into()
+}
+
+#[test]
+fn restore_rejects_the_loss_of_any_object_that_it_needs() {
+    let mut world = diskless(DISKLESS);
+    world.commit_for("group", 1);
+    for value in ["second", "third"] {
+        world.roll(A);
+        world.write(A, value);
+    }
+    world.run_for(20_000);
+    world.write(A, "newest");
+    world.run_for(1_500);
+    [A, B, C].into_iter().for_each(|it| world.bucket.set_reachable(it, false));
+    world.bucket.set_faults(Default::default());
+    let is_accepted = |world: &mut World| dry_run(world, None).is_some_and(|it| !it.has_loss());
+    let (objects, mut wrong) = (world.bucket.objects(), Vec::new());
+    let metadata = objects.keys().rfind(|name| name.contains("/metadata/")).unwrap();
+    for (name, bytes) in &objects {
+        let is_unused = name != metadata && ["/metadata/", "/owner", "/lineage"].iter().any(|it| name.contains(it));
+        // A backup does not use the base offset and the leader epoch of its batches.
+        let position = bytes.len() - 1 - world.random.next_u64() as usize % bytes.len().min(50);
+        for damage in [None, Some(Bytes::new()), Some(flipped(bytes, position))] {
+            world.bucket.remove(name);
+            damage.iter().for_each(|it| world.bucket.insert(name, it.clone()));
+            let is_harmless = is_unused || name.contains("/receipts/") && damage.is_none();
+            wrong.extend((is_accepted(&mut world) != is_harmless).then_some((name, damage.map(|it| it.len()))));
+        }
+        world.bucket.insert(name, bytes.clone());
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+    assert_eq!([None, Some(0)].map(|it| dry_run(&mut world, it).unwrap().unverified_segments), [0, 2]);
+
+    // As earlier releases and Aiven's plug-in write it.
+    objects.keys().filter(|name| name.contains("/receipts/")).for_each(|name| world.bucket.remove(name));
+    let [(log_name, log), (name, manifest)] =
+        [LOG_SUFFIX, MANIFEST_SUFFIX].map(|suffix| objects.iter().find(|it| it.0.ends_with(suffix)).unwrap());
+    let (plain, _) = std::str::from_utf8(manifest).unwrap().split_once(r#","vltava""#).unwrap();
+    world.bucket.insert(name, format!("{plain}}}}}").into());
+    assert_eq!(world.restored().values(), ["first", "second", "third", "newest"]);
+    for position in (0..12).chain(16..log.len()) {
+        world.bucket.insert(log_name, flipped(log, position));
+        assert!(!is_accepted(&mut world), "byte {position}");
+    }
+}
+
+/// Transactions of three producers cross four segments, of which the second is lost.
+fn pass_a_gap(seed: u64) {
+    let (mut world, random) = (diskless(&[("remote.storage.enable", "true")]), Random::seeded(seed));
+    let (mut open, mut required, mut allowed) = (<[Vec<(usize, String)>; 3]>::default(), Vec::new(), Vec::new());
+    for step in 0..23 {
+        let (segment, producer) = (step / 6, if step < 20 { random.next_u64() as usize % 3 } else { step - 20 });
+        // Seed 0 leaves no transaction open at the gap.
+        let producer = if seed == 0 && step < 6 { 0 } else { producer };
+        if step < 20 && (seed, step) != (0, 5) && (open[producer].is_empty() || random.next_u64() % 5 < 2) {
+            let key = step.to_string();
+            transact(&mut world, producer as i64, Ok((&key, "value")));
+            open[producer].push((segment, key));
+        } else {
+            let commits = random.next_u64().is_multiple_of(2);
+            transact(&mut world, producer as i64, Err(commits));
+            for (written, key) in open[producer].drain(..).filter(|it| commits && it.0 != 1) {
+                required.extend((written > 1 || !(1..=2).contains(&segment)).then(|| key.clone()));
+                allowed.push(key);
+            }
+        }
+        if step % 6 == 5 || step == 22 {
+            world.roll(A);
+        }
+    }
+    world.run_for(12_000);
+    let objects = world.bucket.objects();
+    let (name, bytes) = objects.iter().filter(|it| it.0.contains("000007-")).nth(seed as usize % 3).unwrap();
+    if seed.is_multiple_of(2) {
+        world.bucket.remove(name)
+    } else {
+        world.bucket.insert(name, flipped(bytes, 9))
+    }
+    assert_eq!(dry_run(&mut world, None).unwrap().partitions[0].gaps.first(), Some(&(7..13)));
+    let mut restored = world.restored_as(&world.shape, "second", true);
+    restored.settle();
+    for policy in ["delete", "compact"] {
+        restored.alter_topic(TOPIC, &[("cleanup.policy", policy)]);
+        restored.run_for(6_000);
+        let keys: Vec<String> = committed(&mut restored).into_iter().map(|it| it.0).collect();
+        assert!(keys.iter().all(|it| allowed.contains(it)), "seed {seed}: {keys:?} exceeds {allowed:?}");
+        assert!(required.iter().all(|it| keys.contains(it)), "seed {seed}: {keys:?} lacks some of {required:?}");
+    }
+    assert!(!dry_run(&mut restored, None).unwrap().has_loss());
+}
+
+#[test]
+fn consumers_pass_an_accepted_gap_and_get_no_aborted_record() {
+    (0..3).for_each(pass_a_gap);
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn consumers_pass_many_accepted_gaps() {
+    (3..60).for_each(pass_a_gap);
+}
+
+#[test]
+fn unclean_election_rebuilds_a_partition_whose_disks_were_all_replaced() {
+    for replicas in [&[A][..], &[A, B], &[A, B, C]] {
+        let mut world = cluster(&with_store(shape(replicas.len().min(2))), replicas, DISKLESS);
+        world.write(A, "tiered");
+        world.roll(A);
+        world.run_for(12_000);
+        world.write(A, "newest");
+        replicas.iter().for_each(|it| world.kill(*it));
+        if replicas.len() == 3 {
+            world.invariants.forget_records(crate::remote::CATALOG_TOPIC, 0);
+        }
+        replicas.iter().for_each(|it| world.replace_disk(*it, &world.shape.format_of(*it)));
+        replicas.iter().for_each(|it| world.restart(*it));
+        world.run_for(3_000);
+        assert!(!world.registration().has_leader(), "the disks may only be unmounted");
+        world.force_elections();
+        world.wait_for("no rebuild", WAIT_MS, |it| it.registration().isr.len() == replicas.len());
+        world.await_leadership(A);
+        world.write(A, "after");
+        assert_eq!(world.values(), ["tiered", "newest", "after"], "W1: {replicas:?}");
+        world.check_bucket();
+    }
+}

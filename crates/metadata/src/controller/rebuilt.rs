@@ -1,0 +1,51 @@
+//! Elections for partitions whose leaders can rebuild their logs from an object store.
+
+use records::PartitionChangeRecord;
+use types::{LeaderEpoch, Uuid};
+
+use super::draft::Draft;
+use super::elections::Election;
+use crate::image::{Partition, Topic};
+
+/// A restore raises each leader epoch to a multiple of this number, and resets the partition epoch.
+pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
+
+/// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
+/// the leader epoch exceed the partition epoch.
+pub(super) fn has_first_leader(partition: &Partition) -> bool {
+    partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
+        && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
+}
+
+/// The last resort of an operator's unclean election: a replica whose disk was replaced leads from an empty log.
+pub(super) fn elect_on_new_disk(
+    draft: &Draft<'_>,
+    topic: &Topic,
+    number: i32,
+    partition: &Partition,
+) -> Option<PartitionChangeRecord> {
+    let is_on = |key| draft.topic_config(&topic.name, key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    // Leaders add the segments in the store to an empty catalog again.
+    if !(is_on("remote.storage.enable") || is_on("diskless.enable") || topic.name.as_str() == "__remote_log_metadata") {
+        return None;
+    }
+    let mut replaced = Vec::new();
+    for (index, (id, directory)) in partition.replicas.iter().zip(&partition.directories).enumerate() {
+        let Some(broker) = draft.image().broker(*id).filter(|it| it.is_active()) else { continue };
+        // This replica has a log, and has only not reported it yet.
+        if broker.has_online_directory(*directory) {
+            return None;
+        }
+        let new = broker.log_dirs.iter().min_by_key(|it| broker.cordoned_log_dirs.contains(it));
+        replaced.extend(new.filter(|_| *directory != Uuid::DIRECTORY_LOST).map(|new| (index, *new)));
+    }
+    replaced.into_iter().find_map(|(index, directory)| {
+        let mut moved = partition.clone();
+        moved.directories[index] = directory;
+        let mut change = draft.change(topic, number, &moved);
+        change.election = Election::Forced;
+        let mut record = change.into_record().filter(|it| it.leader >= 0)?;
+        record.directories.get_or_insert(moved.directories);
+        Some(record)
+    })
+}

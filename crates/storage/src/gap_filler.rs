@@ -1,0 +1,76 @@
+//! A remote segment without records that stands in for lost ones, so that readers and compaction pass the gap.
+//!
+//! It aborts the transactions whose markers may have been in the gap. Otherwise `read_committed` consumers could get
+//! aborted records.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use batch::{BatchBuilder, EndTransactionMarker};
+use bytes::Bytes;
+use types::{LeaderEpoch, Offset, TimestampMs};
+
+use crate::format::epoch_file;
+use crate::format::txn_index::{self, AbortedTransaction};
+use crate::log::StartState;
+use crate::producers::Producers;
+use crate::remote_index::{AbortedList, IndexBuilder};
+
+/// The content of a segment for a gap.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct GapFiller {
+    /// The abort markers.
+    pub batches: Vec<u8>,
+    /// In the order of [`IndexBuilder::finish`].
+    pub indexes: [Bytes; 5],
+    /// The log's leader epochs up to the end of the gap.
+    pub history: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl GapFiller {
+    /// Takes the indexes of the segments on both sides, of which the later one ends at `after_end`. `None` if they are
+    /// invalid, or if the gap has too few offsets for the markers.
+    pub fn new(
+        gap: Range<Offset>,
+        [_, _, producers_before, ..]: &[Bytes; 5],
+        ([_, _, producers_after, epochs, aborted_after], after_end): (&[Bytes; 5], Offset),
+        timestamp: TimestampMs,
+    ) -> Option<GapFiller> {
+        let mut history = epoch_file::decode(epochs).ok()?;
+        history.retain(|it| it.1 < gap.end);
+        // Where each producer's first transaction starts that the later segment aborts or leaves open.
+        let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
+        let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
+        let aborted_after = txn_index::decode(aborted_after, gap.end).ok()?;
+        later.extend(aborted_after.iter().rev().map(|it| (it.producer_id, it.first_offset)));
+        let next_start = |id: i64| later.get(&id).copied().unwrap_or(gap.end).min(gap.end);
+
+        let mut open = Producers::from_snapshot(producers_before, gap.start, usize::MAX).ok()?.active();
+        let last_stable_offset = open.iter().filter_map(|it| it.transaction_start).min().unwrap_or(gap.start);
+        open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
+        open.sort_by_key(|it| next_start(it.producer_id));
+        let (mut batches, mut aborted) = (Vec::new(), AbortedList::default());
+        for (last_offset, producer) in (gap.start..).zip(open) {
+            let (producer_id, first_offset) = (producer.producer_id, producer.transaction_start?);
+            // A later marker would also end the producer's next transaction.
+            if last_offset >= next_start(producer_id) {
+                return None;
+            }
+            let marker =
+                EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+            let epoch = history.iter().rfind(|it| it.1 <= last_offset).map_or(0, |it| it.0);
+            let builder = BatchBuilder::end_transaction(producer_id, producer.epoch, timestamp, marker);
+            let mut marker = builder.leader_epoch(epoch).build().ok()?.to_vec();
+            batch::set_base_offset(&mut marker, last_offset);
+            batches.extend(marker);
+            aborted.entries.push(AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset });
+        }
+        let mut index = IndexBuilder::new(gap.start);
+        index.add(&batches).ok()?;
+        // The older snapshot only makes a reader look for markers in more segments.
+        let (epochs, producers) = (epoch_file::encode(history.iter().copied()), producers_before.to_vec());
+        let indexes = index.finish(StartState { offset: gap.end, epochs, producers }, &aborted);
+        Some(GapFiller { batches, indexes, history })
+    }
+}
