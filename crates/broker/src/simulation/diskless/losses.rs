@@ -1,13 +1,17 @@
 //! Lost and corrupt objects, and lost disks.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use runtime::Random;
 use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
 
 use super::replication::diskless;
 use super::{DISKLESS, with_store};
+use crate::simulation::clients::reader;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
-use crate::simulation::tiered::scenarios::{committed, transact};
+use crate::simulation::shape::Shape;
+use crate::simulation::tiered::scenarios::{committed, put, transact};
 use crate::simulation::world::World;
 use crate::wal::{Restore, Restored};
 
@@ -144,4 +148,58 @@ fn unclean_election_rebuilds_a_partition_whose_disks_were_all_replaced() {
         assert_eq!(world.values(), ["tiered", "newest", "after"], "W1: {replicas:?}");
         world.check_bucket();
     }
+}
+
+#[test]
+fn readers_and_restores_get_the_last_values_at_every_step_of_a_compaction() {
+    let mut world = diskless(&[("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
+    for (key, value) in [("kept", Some("old")), ("deleted", Some("old")), ("kept", Some("new")), ("deleted", None)] {
+        put(&mut world, key, value);
+        world.roll(A);
+    }
+    world.run_for(6_000);
+    let check = |world: &mut World| {
+        let last: BTreeMap<_, _> = committed(world).into_iter().collect();
+        assert_eq!(last.into_values().flatten().collect::<Vec<_>>(), ["new"]);
+    };
+    let count = |world: &World| world.bucket.objects().keys().filter(|name| !name.starts_with("vltava/")).count();
+    world.alter_topic(TOPIC, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+    let (mut client, bucket) = (world.client("slow"), world.bucket.clone());
+    // Its first fetch is from the old segments, and the others follow their deletion.
+    let first = bucket.objects().into_keys().next().unwrap();
+    let spanning = world.begin(async move {
+        let place = (TOPIC.to_owned(), 0);
+        let mut next = 0;
+        while next < 5 {
+            next = reader::fetch(&mut client, &place, next, true).await.map_or(next, |page| page.next);
+            while bucket.objects().contains_key(&first) {
+                client.back_off().await;
+            }
+        }
+        next
+    });
+    while let before @ 4.. = count(&world) {
+        assert!((0..WAIT_MS).any(|_| world.run_until(0, |it| count(it) != before)), "the compaction does not end");
+        check(&mut world.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), "second", false));
+    }
+    assert_eq!(world.finish(&spanning), 5);
+    check(&mut world);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn outage_of_an_hour_loses_nothing() {
+    let configs = &[("diskless.enable", "true"), ("vltava.diskless.direct", "auto"), ("segment.ms", "60000")];
+    let (mut world, mut written) = (diskless(configs), vec!["first".to_owned()]);
+    world.bucket.set_available(false);
+    for minute in 0..60 {
+        world.write(A, &minute.to_string());
+        written.push(minute.to_string());
+        world.run_for(60_000);
+    }
+    assert_eq!((world.replica(A).unwrap().local_start(), world.registration().isr.len()), (0, 3), "T2");
+    world.bucket.set_available(true);
+    world.wait_for("tiering does not resume", WAIT_MS, |it| it.replica(A).unwrap().local_start() > 0);
+    assert_eq!(world.values(), written);
+    assert_eq!(world.restored().values(), written, "W1");
 }

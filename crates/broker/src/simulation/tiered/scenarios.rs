@@ -44,7 +44,7 @@ fn send(world: &mut World, batch: Bytes) -> Offset {
     })
 }
 
-pub(super) fn put(world: &mut World, key: &str, value: Option<&str>) {
+pub(in crate::simulation) fn put(world: &mut World, key: &str, value: Option<&str>) {
     let mut builder = BatchBuilder::new(0);
     builder.append(world.clock.now_ms(), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     send(world, builder.build().unwrap());
