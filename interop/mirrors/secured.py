@@ -96,7 +96,10 @@ def check_logins(source: Cluster, target: Cluster, files: list[dict[str, str]]) 
         outputs.append(vltava(target, "mirrors describe old --json"))
     yield "PLAIN, both SCRAMs, a client certificate and OAUTHBEARER work with read rights alone"
 
-    segments = target.folder.glob("guarded-*-data/__cluster_metadata-0/*.log")
+    segments = [str(path) for path in target.folder.glob("guarded-*-data/__cluster_metadata-0/*.log")]
+    for flag in ("--cluster-metadata-decoder", "--print-data-log"):
+        outputs.append(run(target.folder, VLTAVA, "kafka-dump-log", flag, "--files", ",".join(segments)))
+        expect_in("sasl.password", outputs[-1])
     outputs += [target.brokers[0].log.read_text(), run(target.folder, VLTAVA, "log", "dump", "--records", *segments)]
     expect("secrets", re.findall(f".*(?:{SECRET}|PRIVATE KEY).*", "\n".join(outputs)), [])
     yield "no secret is in a response, the log or a dump of the metadata"

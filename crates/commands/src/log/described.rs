@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use metadata::image::mirror;
 use records::RecordError;
 use records::describe::{
     CoordinatorLog, Described, DescribedRecord, describe_key, describe_metadata, describe_remote_log, describe_value,
@@ -18,7 +19,7 @@ pub enum Decoder {
     Text,
     /// Records of the metadata log, without passwords and what stands for them.
     ClusterMetadata,
-    /// Records of the metadata log with all that is in them, as Kafka's tool prints them.
+    /// Records of the metadata log as Kafka's tool prints them. Only the settings of mirrors are hidden.
     ClusterMetadataWithSecrets,
     /// Records of the tiering log.
     RemoteLogMetadata,
@@ -43,6 +44,12 @@ impl Decoder {
     pub fn texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
         let plain = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         match self {
+            Decoder::Text | Decoder::ClusterMetadata | Decoder::ClusterMetadataWithSecrets
+                if key.is_none() && value.is_some_and(is_mirror_setting) =>
+            {
+                let hidden = |value: &Bytes| describe_metadata(value.clone()).map(|it| hide(it, &["value"]));
+                (None, value.map(|value| metadata(hidden(value))))
+            }
             Decoder::Text => (key.map(plain), value.map(plain)),
             Decoder::ClusterMetadata => {
                 (None, value.map(|value| metadata(describe_metadata(value.clone()).map(without_secrets))))
@@ -56,9 +63,24 @@ impl Decoder {
     }
 }
 
+/// A mirror's settings include the credentials of another cluster, so they are hidden also in a dump as text.
+fn is_mirror_setting(value: &Bytes) -> bool {
+    // The frame version, the type and version of a ConfigRecord, and its resource type.
+    const START: [u8; 4] = [1, 4, 0, mirror::RESOURCE_TYPE.0 as u8];
+    let names_mirror = |(name, value): &(String, Described)| match value {
+        Described::Text(text) => {
+            name == "resourceName" && text.starts_with(mirror::settings_resource("").name.as_str())
+        }
+        _ => false,
+    };
+    value.starts_with(&START)
+        && describe_metadata(value.clone())
+            .is_ok_and(|it| matches!(&it.fields, Described::Fields(fields) if fields.iter().any(names_mirror)))
+}
+
 /// Hides values of sensitive keys, and the keys of SCRAM credentials: passwords can be guessed from them.
-fn without_secrets(mut record: DescribedRecord) -> DescribedRecord {
-    let Described::Fields(fields) = &mut record.fields else { return record };
+fn without_secrets(record: DescribedRecord) -> DescribedRecord {
+    let Described::Fields(fields) = &record.fields else { return record };
     let is_secret = |(name, value): &(String, Described)| match value {
         Described::Text(key) => name == "name" && config::is_sensitive(key),
         _ => false,
@@ -68,6 +90,11 @@ fn without_secrets(mut record: DescribedRecord) -> DescribedRecord {
         "UserScramCredentialRecord" => &["storedKey", "serverKey"],
         _ => &[],
     };
+    hide(record, secrets)
+}
+
+fn hide(mut record: DescribedRecord, secrets: &[&str]) -> DescribedRecord {
+    let Described::Fields(fields) = &mut record.fields else { return record };
     for (name, value) in fields {
         if secrets.contains(&name.as_str()) && *value != Described::Null {
             *value = Described::Text("[hidden]".into());
@@ -195,6 +222,24 @@ mod tests {
         assert!(!shown(Decoder::ClusterMetadata, "listener.name.external.ssl.keystore.password"));
         assert!(shown(Decoder::ClusterMetadata, "retention.ms"));
         assert!(shown(Decoder::ClusterMetadataWithSecrets, "ssl.keystore.password"));
+    }
+
+    #[test]
+    fn settings_of_a_mirror_are_hidden_by_every_decoder() {
+        for name in ["sasl.jaas.config", "sasl.password", "sasl.oauthbearer.token.endpoint.url"] {
+            let record = records::ConfigRecord {
+                resource_type: mirror::RESOURCE_TYPE.0,
+                resource_name: mirror::settings_resource("old").name,
+                name: name.into(),
+                value: Some("s3cret".into()),
+                ..Default::default()
+            };
+            let value = records::metadata::encode_one(&record, 0).unwrap();
+            for decoder in [Decoder::Text, Decoder::ClusterMetadata, Decoder::ClusterMetadataWithSecrets] {
+                let text = decoder.texts(None, Some(&value)).1.unwrap();
+                assert!(text.contains(name) && !text.contains("s3cret"), "{text}");
+            }
+        }
     }
 
     #[test]
