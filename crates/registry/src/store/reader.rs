@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{
-    Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
+    Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
 
 use super::{Instance, store_failed, topic};
@@ -36,6 +36,8 @@ const FETCH_MAX_WAIT: Duration = Duration::from_secs(1);
 /// A poll does not return when it has only passed a transaction marker, so catching up uses short polls.
 const CATCH_UP_POLL: Duration = Duration::from_millis(1);
 const IDLE_POLL: Duration = Duration::from_secs(3600);
+/// How often the reader checks that the topic was not recreated, or tries to reload it after a failure.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_WAITING: usize = 1024;
 /// While the topic is loaded, this many polls are decoded on other threads.
 const MAX_DECODING: usize = 4;
@@ -47,7 +49,7 @@ pub(crate) struct Snapshot {
     pub(super) writer: Option<Instance>,
     pub(super) writer_cluster: Option<Arc<str>>,
     pub(super) has_topic: bool,
-    /// False until the reader has reached the end of the topic once.
+    /// False until the reader has reached the end of the topic, and again when the topic has lost records.
     is_loaded: bool,
 }
 
@@ -77,6 +79,7 @@ impl Reader {
             consumer: None,
             decoding: VecDeque::new(),
             current: Snapshot::default(),
+            topic_id: None,
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(task.run(queue)));
         Reader { snapshots, requests, load_timeout, stale_until: watch::Sender::new(None), _task }
@@ -142,15 +145,23 @@ struct Task {
     /// While the topic is loaded, the records that were polled and are not applied yet, in order.
     decoding: VecDeque<Decoding>,
     current: Snapshot,
+    topic_id: Option<[u8; 16]>,
 }
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<CatchUp>) {
-        let mut waiting = Vec::new();
+        let (mut waiting, mut check_at) = (Vec::new(), Instant::now());
         loop {
             let follows = self.current.has_topic && self.current.is_loaded;
+            let had_topic = self.published.borrow().has_topic;
             tokio::select! {
                 biased;
+                () = sleep_until(check_at), if had_topic => {
+                    // Requests report a failure that persists.
+                    let _ = Box::pin(self.check_topic()).await;
+                    check_at = Instant::now() + CHECK_INTERVAL;
+                    continue;
+                }
                 _ = queue.recv_many(&mut waiting, MAX_WAITING) => {}
                 // A failure has been logged. The next request starts again.
                 _ = self.poll(IDLE_POLL), if follows => continue,
@@ -164,6 +175,23 @@ impl Task {
                 let _ = request.done.send(outcome.clone());
             }
         }
+    }
+
+    /// Lookups by id use the published snapshot without a request to this task, so it must not stay outdated.
+    async fn check_topic(&mut self) -> Result<()> {
+        if self.current.has_topic {
+            let admin = self.consumer()?.admin().within(FRESHNESS_TIMEOUT);
+            let id = topic::id(&admin, &self.config).await?;
+            if id.zip(self.topic_id).is_some_and(|(new, old)| new != old) {
+                self.discard(&"the topic was recreated");
+            }
+            self.topic_id = id.or(self.topic_id);
+        }
+        // The schemas of a deleted topic stay available.
+        if !self.current.is_loaded && (self.current.has_topic || self.open().await?) {
+            self.catch_up(&[]).await?;
+        }
+        Ok(())
     }
 
     async fn catch_up(&mut self, requests: &[CatchUp]) -> Result<()> {
@@ -224,17 +252,21 @@ impl Task {
         if !topic::exists(&admin, &config).await? {
             return Ok(false);
         }
+        let topic_id = topic::id(&admin, &config).await?;
         consumer
             .assign(partitions.clone())
             .and_then(|()| consumer.seek_to_beginning(&partitions))
             .map_err(store_failed)?;
-        self.current.has_topic = true;
+        (self.current.has_topic, self.topic_id) = (true, topic_id);
         Ok(true)
     }
 
     /// Applies the next records. It can be cancelled.
     async fn poll(&mut self, wait: Duration) -> Result<()> {
-        let records = self.consumer()?.poll(wait).await.map_err(|error| self.reset(&error))?;
+        let records = self.consumer()?.poll(wait).await.map_err(|error| match error {
+            ConsumerError::Truncated { .. } | ConsumerError::OffsetOutOfRange { .. } => self.discard(&error),
+            _ => self.reset(&error),
+        })?;
         records.iter().for_each(|record| self.apply(record, decode(record)));
         if self.current.is_loaded && !records.is_empty() {
             self.published.send_replace(self.current.clone());
@@ -264,9 +296,14 @@ impl Task {
         }
     }
 
-    /// The log may have been truncated or replaced, so the next request reads it again. Until that is complete, the
-    /// published snapshot stays.
-    fn reset(&mut self, error: &dyn std::error::Error) -> vltava_http::HttpError {
+    /// The log was truncated or replaced, so an id may now belong to another schema. Reads wait for the reload.
+    fn discard(&mut self, reason: &dyn std::fmt::Display) -> vltava_http::HttpError {
+        self.published.send_modify(|snapshot| snapshot.is_loaded = false);
+        self.reset(reason)
+    }
+
+    /// The topic will be read again. Until that is complete, the published snapshot stays.
+    fn reset(&mut self, error: &dyn std::fmt::Display) -> vltava_http::HttpError {
         tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
         (self.consumer, self.decoding, self.current) = (None, VecDeque::new(), Snapshot::default());
         store_failed(error)

@@ -36,6 +36,15 @@ pub(super) async fn exists(admin: &Admin, config: &RegistryConfig) -> Result<boo
     }
 }
 
+/// The topic's id, if the cluster reports one.
+pub(super) async fn id(admin: &Admin, config: &RegistryConfig) -> Result<Option<[u8; 16]>> {
+    match admin.describe_topics([&config.topic]).await.into_values().next() {
+        Some(Ok(topic)) if !topic.id.is_zero() => Ok(Some(topic.id.to_bytes())),
+        Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Err(store_failed(error)),
+        _ => Ok(None),
+    }
+}
+
 /// Creates the topic, unless another registry has just done so.
 pub(super) async fn create(admin: &Admin, config: &RegistryConfig) -> Result<()> {
     let brokers = admin.nodes().await.map_err(store_failed)?.len();

@@ -7,7 +7,7 @@ use serde_json::json;
 use testkit::{TestBroker, eventually};
 use vltava_client::{Consumer, ConsumerConfig, NewTopic, OffsetReset, TopicPartition};
 
-use crate::harness::{Api, compacted, fill_topic, record, start};
+use crate::harness::{Api, admin, compacted, fill_topic, record, start};
 
 fn old_records() -> Vec<(String, String)> {
     let records = [
@@ -144,4 +144,22 @@ async fn a_stored_schema_with_an_invalid_default_is_found_imported_and_evolved()
     api.fails("POST /subjects/new/versions", spaced.clone(), 42201).await;
     api.ok("PUT /config/new", json!({"validateNewSchemas": false})).await;
     assert_eq!(api.register("new", spaced).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lookups_by_id_follow_a_replaced_topic() {
+    let broker = TestBroker::in_memory().await;
+    fill_topic(&broker, compacted(), &[schema_record("a", 1, "\"int\"")]).await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    assert_eq!(api.get("/schemas/ids/1/schema").await, "int");
+    // The first new log is longer than the one before it, and the second is shorter.
+    for (kind, count) in [("long", 3), ("string", 1)] {
+        assert!(admin(&broker).delete_topics(["_schemas"]).await.into_values().all(|it| it.is_ok()));
+        fill_topic(&broker, compacted(), &vec![schema_record(kind, 1, &format!("\"{kind}\"")); count]).await;
+        eventually("the id has the new schema", async || {
+            api.call("GET", "/schemas/ids/1/schema", &Null).await.is_ok_and(|schema| schema == kind)
+        })
+        .await;
+    }
 }
