@@ -167,9 +167,15 @@ def check_failover(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(source, "topics create open")
     producer = transactional(source, "open")
     write(producer, "open", "never", 1)
-    vltava(target, "mirrors create lost --source source.properties --topics open")
+    vltava(target, "mirrors create lost --source source.properties --topics open --config sync.interval.ms=500")
     wait_for("the copy", lambda: describe(target, "lost")["open"]["partitions"][0]["end_offset"] == 12)
     expect_in("open transaction", vltava(target, "mirrors promote lost --idle 0 --wait 1", code=1))
+    vltava(source, "groups reset-offsets gone --topic open --to-earliest --execute")
+    wait_for("the group", lambda: "open" in vltava(target, "groups describe"))
+    vltava(source, "groups delete gone")
+    wait_for("the deletion", lambda: "open" not in vltava(target, "groups describe"))
+    yield "the deletion of a group follows"
+
     source.brokers[0].kill()
     expect_in("aborted in 1 partition", vltava(target, "mirrors failover lost"))
     vltava(target, "produce open", lines="after\n")

@@ -20,7 +20,7 @@ def page(address: str) -> str:
 
 def check_runbook(folder: Path) -> Iterator[str]:
     blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    prepare, fail_over, go_back, promote, recover, protect = blocks
+    prepare, fail_over, accept, go_back, promote, recover, protect = blocks
 
     def shell(block: str) -> str:
         block = block.replace("cluster health", " ".join(HEALTH))
@@ -48,6 +48,9 @@ def check_runbook(folder: Path) -> Iterator[str]:
         expect_in("has records of orders that are not here", output)
         vltava(standby, "produce orders", lines="d\n")
         expect("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
+        expect_in("are suspended", output)
+        shell(accept)
+        expect("the suspension", "suspended" in vltava(standby, "mirrors describe primary"), False)
         yield "a failover reports the loss, and the group continues"
 
         primary.brokers[0].start()
@@ -61,6 +64,12 @@ def check_runbook(folder: Path) -> Iterator[str]:
         for nodes in (primary, standby):
             expect(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\n")
         yield "the way back saves the truncated record, and the standby follows again"
+
+        vltava(standby, "mirrors alter primary --config sync.interval.ms=200")
+        wait_for("the group", lambda: re.search(r"orders +0 +7 ", vltava(standby, "groups describe")))
+        vltava(primary, "groups delete billing")
+        wait_for("the deletion", lambda: "orders" not in vltava(standby, "groups describe"))
+        yield "the deletion of a group follows, although the group once had members on the standby"
 
 
 def check_services(folder: Path) -> Iterator[str]:
@@ -100,4 +109,14 @@ def check_services(folder: Path) -> Iterator[str]:
         register(new, "long")
         expect_in("long", page(f"{new}/schemas/ids/2"))
         yield "a mirrored topic can be tiered, and the registry continues after the switch"
+
+        register(old, "double")
+        expect_in("double", page(f"{old}/schemas/ids/2"))
+        client_file(target, "new")
+        vltava(source, "mirrors create new --source new.properties --topics _schemas --truncate")
+        wait_for("the reload", lambda: "long" in page(f"{old}/schemas/ids/2"))
+        vltava(source, "mirrors promote new --idle 0")
+        register(old, "float")
+        expect_in("float", page(f"{old}/schemas/ids/3"))
+        yield "the registry drops the schemas that the way back truncates"
     ports.close()

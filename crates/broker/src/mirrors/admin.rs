@@ -11,12 +11,12 @@ use vltava_client::KeyWarning;
 use wire::mirror_response::{Mirror, Partition, Topic};
 use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
 
-use super::describe::describe;
+use super::describe::{describe, describe_topic};
 use super::settings::{is_client_key, is_state_key};
 use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
-use super::view::{ACTIVE, PAUSED, STOPPED, View, of_topics, removal, setting};
-use super::{Mirrors, Result, acls, invalid, source_groups, topics};
+use super::view::{ACTIVE, PAUSED, STOPPED, View, entry, of_topics, removal, setting};
+use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics};
 use crate::tasks;
 
 const MAX_MIRRORS: usize = 100;
@@ -61,7 +61,14 @@ impl Mirrors {
             "describe" => response.mirrors.push(self.describe(name).await),
             "promote" | "failover" => return Box::pin(self.switch(view, request, request.action == "promote")).await,
             "delete" => {
+                self.try_confirm_cleanup(name).await;
+                view = self.view(name);
                 let update = deletion(&view)?;
+                if !cleanup::suspended(&view).is_empty() {
+                    response
+                        .notes
+                        .push("retention and compaction continue with the configs that were last copied".into());
+                }
                 self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
                 tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
             }
@@ -84,6 +91,21 @@ impl Mirrors {
         describe(&view, &self.status(&view).await)
     }
 
+    /// Includes the topics whose failure only their leaders know so far.
+    async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
+        let status = self.status(view).await;
+        let failed =
+            view.topics.values().filter(|it| describe_topic(it, "", &status).state == TopicState::Failed.name());
+        let updates = failed.map(|topic| {
+            let state =
+                if topic.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
+            let mut entries = topic.replace_offsets(key::DIVERGED_AT, &[]);
+            entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
+            topic.enter(state, entries)
+        });
+        updates.collect()
+    }
+
     /// Creates, alters or resumes a mirror, after checking its settings and rights at the source. The response lists the
     /// topics that are added. Only a new mirror is rejected for the problems of single topics.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
@@ -97,7 +119,7 @@ impl Mirrors {
         if source.cluster_id == self.parts.cluster_id {
             return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
         }
-        let mut plan = topics::plan(&mut source, &view, &topics, false, self.now_ms()).await?;
+        let mut plan = topics::plan(&mut source, &view, &topics, false, || self.now_ms()).await?;
         let ends = source.end_offsets(&topics).await;
         let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request.truncate).await?;
         response.notes.append(&mut plan.notes);
@@ -131,10 +153,8 @@ impl Mirrors {
         let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(plan.updates) };
         let names = view.stored.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
-        for failed in view.topics_in(TopicState::Failed).into_iter().filter(|_| request.action == "resume") {
-            let state =
-                if failed.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
-            update.topics.push(failed.enter(state, vec![removal(key::ERROR)]));
+        if request.action == "resume" {
+            update.topics.extend(self.retry_failed(&view).await);
         }
         self.update(&mut view, update).await?;
         tracing::info!(mirror = %view.name, action = %request.action, dry_run = request.dry_run, "mirror configured");

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::image::mirror::{TopicState, key};
+use metadata::image::mirror::TopicState;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{NO_EPOCH, Str};
+use types::{ErrorCode, NO_EPOCH, Str};
 
 use super::copy::{Assigned, Progress, Stop, check_identity};
 use super::fetcher::Fetcher;
@@ -60,7 +60,12 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                     }
                 }
                 Err(error) => {
-                    led.iter().for_each(|it| it.note(&Stop::Retry(error.message.clone())));
+                    // No broker of the source has responded, so this is not just one reused address.
+                    let stop = match error.code {
+                        ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
+                        _ => Stop::Retry(error.message),
+                    };
+                    led.iter().for_each(|it| it.note(&stop));
                     trouble.notify_one();
                 }
             }
@@ -87,9 +92,11 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
         for (number, registration) in topic.image.partitions.iter().filter(|(_, it)| it.leader == logs.node) {
             let Some(partition) = local.partition(*number) else { continue };
             let (key, epoch) = ((topic.image.name.clone(), *number), registration.leader_epoch);
-            let has_started = i64::from(*number) < topic.stored.number(key::STARTED);
-            let new = || Arc::new(Mutex::new(Progress::new(topic.stored.number(key::COMPLETE_MS), has_started)));
-            let progress = before.remove(&key).filter(|it| it.0 == local.id()).map_or_else(new, |it| it.1);
+            let progress = match before.remove(&key).filter(|it| it.0 == local.id()) {
+                Some((_, known)) if !known.lock().is_outdated(&topic.stored) => known,
+                Some((_, known)) => Arc::new(Mutex::new(known.lock().resume(&topic.stored, *number))),
+                None => Arc::new(Mutex::new(Progress::new(&topic.stored, *number))),
+            };
             all.insert(key.clone(), (local.id(), progress.clone()));
             if view.state() == ACTIVE && epoch >= topic.stored.first_local_epoch() && !progress.lock().has_failed {
                 led.push(Assigned::new(key, partition, local.clone(), epoch, &topic.stored, progress));

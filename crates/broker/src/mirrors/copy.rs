@@ -15,7 +15,7 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, TimestampM
 use wire::{Records, fetch_response, metadata_response};
 
 use super::settings::MirrorSettings;
-use super::{Key, SharedProgress, source};
+use super::{Key, SharedProgress, source, tombstones};
 use crate::directories::Directories;
 use crate::partition::{Partition, SourceBatches, Topic};
 use crate::tasks;
@@ -77,21 +77,36 @@ pub(super) struct Progress {
     has_started: bool,
     pub(super) error: Str,
     pub(super) has_failed: bool,
+    /// See [`key::DIVERGED_AT`].
+    pub(super) diverged_at: Offset,
+    /// See [`key::RESUMED`].
+    resumed: i64,
 }
 
 impl Progress {
-    pub(super) fn new(complete_ms: TimestampMs, has_started: bool) -> Progress {
+    pub(super) fn new(stored: &MirroredTopic, partition: i32) -> Progress {
         Progress {
             source_end: NO_OFFSET,
             moved_at: tasks::now(),
-            complete_ms,
+            complete_ms: stored.number(key::COMPLETE_MS),
             caught_up_ms: None,
             newest_ms: -1,
             pending: None,
-            has_started,
+            has_started: i64::from(partition) < stored.number(key::STARTED),
             error: Str::EMPTY,
             has_failed: false,
+            diverged_at: NO_OFFSET,
+            resumed: stored.number(key::RESUMED),
         }
+    }
+
+    /// Whether the topic has been resumed since this progress was created. Its failure then no longer counts.
+    pub(super) fn is_outdated(&self, stored: &MirroredTopic) -> bool {
+        self.resumed != stored.number(key::RESUMED)
+    }
+
+    pub(super) fn resume(&self, stored: &MirroredTopic, partition: i32) -> Progress {
+        Progress { complete_ms: self.complete_ms, has_started: self.has_started, ..Progress::new(stored, partition) }
     }
 
     fn observe(&mut self, source_end: Offset, log_end: Offset, at_ms: TimestampMs) {
@@ -140,14 +155,6 @@ impl PartialEq for Assigned {
     }
 }
 
-pub(super) fn tombstone_ms(stored: &MirroredTopic) -> Option<i64> {
-    tombstone_ms_of(|name| stored.text(&format!("{}{name}", key::COPIED_PREFIX)))
-}
-
-pub(super) fn tombstone_ms_of<'a>(copied: impl Fn(&str) -> &'a str) -> Option<i64> {
-    copied("cleanup.policy").contains("compact").then(|| copied("delete.retention.ms").parse().unwrap_or(i64::MAX))
-}
-
 impl Assigned {
     pub(super) fn new(
         key: Key,
@@ -158,7 +165,7 @@ impl Assigned {
         progress: SharedProgress,
     ) -> Assigned {
         let (first_local_epoch, source_topic_id) = (stored.first_local_epoch(), stored.source_topic_id());
-        let (source_epoch, tombstone_ms) = (NO_EPOCH, tombstone_ms(stored));
+        let (source_epoch, tombstone_ms) = (NO_EPOCH, tombstones::retention_ms(stored));
         Assigned {
             key,
             partition,
@@ -231,7 +238,13 @@ impl Cursor {
         self.end == 0 || (log.latest_epoch().is_none() && log.size() == 0)
     }
 
+    /// Without a diverging epoch, any record may differ.
     fn diverged(&self, detail: String) -> Stop {
+        self.diverged_at(self.assigned.partition.log_start(), detail)
+    }
+
+    fn diverged_at(&self, offset: Offset, detail: String) -> Stop {
+        self.assigned.progress.lock().diverged_at = offset;
         fail(format!("the source has diverged from the copy, which ends at offset {} ({detail})", self.end))
     }
 
@@ -258,7 +271,13 @@ impl Cursor {
         source::check(fetched.error_code, "Read on the topic")?;
         let diverging = &fetched.diverging_epoch;
         if diverging.end_offset >= 0 {
-            return Err(self.diverged(format!("its leader epoch {} ends at {}", diverging.epoch, diverging.end_offset)));
+            let detail = format!("its leader epoch {} ends at {}", diverging.epoch, diverging.end_offset);
+            return Err(match self.assigned.partition.log().epoch_end_offset(diverging.epoch) {
+                Ok(own) if own.epoch == diverging.epoch && own.end_offset >= 0 => {
+                    self.diverged_at(own.end_offset.min(diverging.end_offset), detail)
+                }
+                _ => self.diverged(detail),
+            });
         }
         let records = match &fetched.records {
             Some(Records::Bytes(records)) => records.clone(),
@@ -367,6 +386,7 @@ impl Cursor {
         let Some((log_start, source_end)) = self.confirmed else { return };
         self.assigned.progress.lock().observe(source_end, self.end, round.sent_ms);
         let partition = &self.assigned.partition;
+        partition.set_source_start(log_start);
         if round.settings.follows_log_start && log_start.min(partition.high_watermark()) > partition.log_start() {
             let (from, to) = (self.end, self.end);
             // The next round tries again.

@@ -5,12 +5,13 @@ use types::{NO_OFFSET, Offset, Str};
 use wire::mirror_response::{Mirror, Partition, Setting, Topic};
 
 use super::gather::Gathered;
-use super::settings;
 use super::view::{LocalTopic, PAUSED, View};
+use super::{Key, cleanup, settings};
 
 pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     let shown = settings::without_state(&view.stored).into_iter();
     let (sync_age_ms, group_count) = status.synced.unwrap_or((-1, 0));
+    let problems = status.errors.iter().map(|it| &it.message).chain(&status.problems);
     Mirror {
         name: view.name.clone(),
         state: view.state().into(),
@@ -18,12 +19,20 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
         settings: shown
             .map(|(name, value)| Setting { value: settings::shown(&name, &value).into(), name, ..Setting::default() })
             .collect(),
-        problems: status.errors.iter().map(|it| &it.message).chain(&status.problems).cloned().collect(),
+        problems: cleanup::suspension_warning(view).into_iter().chain(problems.cloned()).collect(),
         sync_age_ms,
         group_count,
         topics: view.topics.values().map(|topic| describe_topic(topic, view.state(), status)).collect(),
         ..Mirror::default()
     }
+}
+
+/// See [`key::DIVERGED_AT`]. It is empty if no partition has diverged.
+pub(super) fn divergence(topic: &LocalTopic, status: &Gathered) -> Vec<Offset> {
+    let found = |key: Key| status.leaders.get(&key).filter(|it| it.has_failed).map_or(NO_OFFSET, |it| it.committed_end);
+    let found: Vec<Offset> = topic.keys().into_iter().map(found).collect();
+    let is_new = topic.stored.state() == TopicState::Mirroring && found.iter().any(|offset| *offset >= 0);
+    if is_new { found } else { topic.stored.offsets(key::DIVERGED_AT) }
 }
 
 pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Gathered) -> Topic {
@@ -54,8 +63,10 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
             }
         });
     let partitions: Vec<_> = partitions.collect();
+    let diverged = divergence(topic, status);
     let lag = |it: &Partition| {
-        (it.end_offset.min(it.source_end_offset) >= 0).then(|| (it.source_end_offset - it.end_offset).max(0))
+        let common = Some(at(&diverged, it.partition_index as usize)).filter(|at| *at >= 0).unwrap_or(it.end_offset);
+        (common.min(it.source_end_offset) >= 0).then(|| (it.source_end_offset - common).max(0))
     };
     let lag_ms =
         leaders.iter().try_fold(0, |most, it| it.map(|it| it.lag_ms).filter(|ms| *ms >= 0).map(|ms| ms.max(most)));

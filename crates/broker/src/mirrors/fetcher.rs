@@ -13,9 +13,9 @@ use types::{ErrorCode, NO_EPOCH, Str, Uuid};
 use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
 use wire::{ApiKey, FetchRequest, FetchResponse};
 
-use super::copy::{Assigned, Cursor, Round, Stop, tombstone_ms_of};
+use super::copy::{Assigned, Cursor, Round, Stop};
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
-use super::{Mirrors, Result, Running, configs};
+use super::{Mirrors, Result, Running, configs, tombstones};
 use crate::peers::{Address, Connection, PeerError};
 use crate::tasks::{self, Alarm};
 
@@ -97,7 +97,7 @@ impl Fetcher {
         let found = configs::read(&mut self.source, &names).await?;
         for Cursor { assigned, .. } in &mut self.cursors {
             let Some(Ok(configs)) = found.get(&assigned.key.0) else { continue };
-            let current = tombstone_ms_of(|name| configs.get(name).map_or("", Str::as_str));
+            let current = tombstones::configured_ms(configs);
             assigned.tombstone_ms = assigned.tombstone_ms.into_iter().chain(current).min();
         }
         Ok(())

@@ -9,7 +9,7 @@ use wire::mirror_report::Replica;
 use wire::mirrors::Tagged;
 use wire::{DescribeActivityRequest, MirrorReport, MirrorTask};
 
-use super::local::STATUS;
+use super::local::{NOT_REWOUND, STATUS};
 use super::view::View;
 use super::{Key, Mirrors, Result, invalid, unavailable};
 use crate::peers::{Address, PeerError};
@@ -22,7 +22,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) leaders: BTreeMap<Key, Replica>,
-    /// The log end offsets of all replicas.
+    /// The log end offsets of all replicas; the maximum for one that has yet to rewind.
     pub(super) log_ends: BTreeMap<(NodeId, Key), Offset>,
     /// The highest end offsets that any broker has seen at the source.
     pub(super) source_ends: BTreeMap<Key, Offset>,
@@ -49,7 +49,8 @@ impl Gathered {
         }
         for replica in report.replicas {
             let key = (replica.topic.clone(), replica.partition);
-            self.log_ends.insert((node, key.clone()), replica.log_end_offset);
+            let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
+            self.log_ends.insert((node, key.clone()), log_end);
             if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
                 self.leaders.insert(key, replica);
             }

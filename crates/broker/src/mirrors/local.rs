@@ -16,7 +16,7 @@ use super::{METADATA_TIMEOUT, Mirrors, Result, Running, invalid, unavailable};
 use crate::partition::{AppendError, Partition, Unacknowledged};
 use crate::tasks;
 
-/// Report the replicas of the topics.
+/// Report the replicas of the topics. `committed_end` is the offset at which a failed one has diverged.
 pub(super) const STATUS: &str = "status";
 /// The same, after the leaders have made their logs as durable as acknowledged records.
 pub(super) const FLUSH: &str = "flush";
@@ -30,10 +30,15 @@ pub(super) const COMMIT_FINAL: &str = "commit-final";
 pub(super) const GROUPS: &str = "groups";
 /// Report the groups that have offsets in the topics which the source lacks.
 pub(super) const COMPARE: &str = "compare";
+/// Delete the copied offsets in the topics which the source lacks.
+pub(super) const DELETE: &str = "delete";
 /// Move the offsets of the groups without members into the ranges.
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group with members is beyond them.
 pub(super) const REWIND: &str = "rewind";
+
+/// The error of a replica that has not completed its part of a failback.
+pub(super) const NOT_REWOUND: &str = "not rewound";
 
 /// How long one task waits for disks and followers.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +63,8 @@ impl Mirrors {
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
             COMPARE => report = self.find_deleted_offsets(task)?,
-            GROUPS => report.group_ids = self.groups_with_offsets(&task.topics),
+            GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
+            DELETE => report = self.delete_copied(task).await?,
             CLAMP | REWIND => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
         }
@@ -88,9 +94,18 @@ impl Mirrors {
         if let Some((_, progress)) = found.filter(|it| it.0 == partition.topic_id()) {
             let progress = progress.lock();
             (replica.source_end_offset, replica.complete_ms) = (progress.source_end, progress.complete_ms);
+            let is_resumed =
+                || self.image().mirrored_topic(partition.topic_name()).is_some_and(|it| progress.is_outdated(&it));
+            if progress.has_failed && is_resumed() {
+                return Replica { source_end_offset: NO_OFFSET, ..replica };
+            }
             (replica.error, replica.has_failed) = (progress.error.clone(), progress.has_failed);
+            replica.committed_end = progress.diverged_at;
             replica.lag_ms = progress.lag_ms(replica.log_end_offset, self.now_ms());
             replica.idle_ms = (tasks::now() - progress.moved_at).as_millis() as i64;
+        }
+        if partition.awaits_rewind() {
+            replica.error = NOT_REWOUND.into();
         }
         replica
     }

@@ -16,6 +16,7 @@ mod assign;
 mod cleanup;
 mod configs;
 mod copy;
+mod deleted_groups;
 mod describe;
 mod failback;
 mod fetcher;
@@ -28,6 +29,7 @@ mod source;
 mod source_groups;
 mod switch;
 mod sync;
+mod tombstones;
 mod topics;
 mod view;
 

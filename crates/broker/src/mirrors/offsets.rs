@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, GroupCoordinator, OffsetAndMetadata};
+use groups::{
+    Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, GroupCoordinator, OffsetAndMetadata,
+};
 use types::{CONSUMER_OFFSETS, ErrorCode, NO_EPOCH, NodeId, Str};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
@@ -30,12 +32,17 @@ struct LocalGroup {
 }
 
 impl LocalGroup {
+    /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
+    /// existed before, former members do not show that.
+    fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+        let by_member = self.has_members || (self.had_members && rewound_ms < 0);
+        (by_member || own.leader_epoch != NO_EPOCH) && own.commit_timestamp > rewound_ms
+    }
+
     /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
         let Some(own) = self.offsets.get(&(copied.topic.clone(), copied.partition)) else { return true };
-        let has_moved = (self.had_members || own.leader_epoch != NO_EPOCH)
-            && own.commit_timestamp > rewound_ms
-            && !is_active_at_source;
+        let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
         copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
     }
@@ -87,13 +94,18 @@ impl Mirrors {
 
     /// Makes every group coordinator move its offsets into these ranges.
     pub(super) async fn clamp(&self, view: &View, kind: &'static str, ranges: Vec<Range>) -> Result<()> {
+        self.gather_from_coordinators(view, &MirrorTask { ranges, ..task(view, kind, Vec::new()) }).await.map(drop)
+    }
+
+    /// Fails unless the coordinator of every group has done the task.
+    pub(super) async fn gather_from_coordinators(&self, view: &View, task: &MirrorTask) -> Result<Gathered> {
         let coordinators = || self.image().topic(CONSUMER_OFFSETS).cloned();
         let before = coordinators();
-        self.gather(view, &MirrorTask { ranges, ..task(view, kind, Vec::new()) }).await.complete()?;
+        let gathered = self.gather(view, task).await.complete()?;
         if before != coordinators() || before.is_some_and(|it| it.partitions.values().any(|it| !it.has_leader())) {
             return Err(unavailable("waiting for the group coordinators"));
         }
-        Ok(())
+        Ok(gathered)
     }
 
     fn offsets_partitions(&self) -> usize {
@@ -120,29 +132,56 @@ impl Mirrors {
     }
 
     /// `topics` are in order.
-    pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Vec<Str> {
+    pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Result<Vec<Str>> {
+        if self.parts.groups.is_loading() {
+            return Err(unavailable("waiting for the group coordinators"));
+        }
         let has_any = |group: LocalGroup| group.offsets.keys().any(|key| topics.binary_search(&key.0).is_ok());
-        self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect()
+        Ok(self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect())
     }
 
     fn rewound_ms(&self, topic: &str) -> i64 {
         self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
     }
 
-    /// An offset that was deleted at the source makes its group skip records here. The operator decides, because it may
-    /// also have expired there, or belong to a consumer here. The task's topics and commits are in order.
+    /// The group's offsets in the topics that the source lacks, apart from those of its consumers in this cluster. The
+    /// topics and the commits are in order.
+    fn only_here(&self, topics: &[Str], source: &Group) -> Result<BTreeMap<Key, OffsetAndMetadata>> {
+        let local =
+            self.local_group(&source.group_id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
+        let mut offsets = local.offsets.clone();
+        offsets.retain(|(topic, number), own| {
+            own.offset >= 0
+                && topics.binary_search(topic).is_ok()
+                && source.commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
+                && !local.has_committed(own, self.rewound_ms(topic))
+        });
+        Ok(offsets)
+    }
+
+    /// The source had offsets of the task's groups in its topics. Deletes the copies of those that it no longer has.
+    pub(super) async fn delete_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let mut pending = Pending::new();
+        for group in &task.groups {
+            let (id, deleted) = (&group.group_id, Vec::from_iter(self.only_here(&task.topics, group)?.into_keys()));
+            for keys in deleted.chunks(OFFSETS_AT_ONCE) {
+                tracing::info!(mirror = %task.mirror, group = %id, count = keys.len(), "deleting offsets that the source has deleted");
+                let topics = keys.iter().map(|(topic, number)| (topic.clone(), vec![*number])).collect();
+                let command = Command::DeleteOffsets(DeleteOffsets { group_id: id.detached(), topics });
+                pending.push((id.clone(), self.parts.groups.ask(id, Some(self.offsets_partitions()), command)));
+            }
+        }
+        Ok(MirrorReport { problems: finish_commits(pending).await, ..MirrorReport::default() })
+    }
+
+    /// An offset that the source lacks can make its group skip records here. Unless the mirror knows that it has copied
+    /// the offset, the operator decides, because it may belong to a consumer here.
     pub(super) fn find_deleted_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
         let mut report = MirrorReport::default();
-        for Group { group_id: id, commits, .. } in &task.groups {
-            let local = self.local_group(id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
-            let deleted = local.offsets.iter().find(|((topic, number), own)| {
-                let is_copy = !local.had_members && own.leader_epoch == NO_EPOCH;
-                own.offset >= 0
-                    && task.topics.binary_search(topic).is_ok()
-                    && commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
-                    && (is_copy || own.commit_timestamp <= self.rewound_ms(topic))
-            });
-            let Some(((topic, _), own)) = deleted else { continue };
+        for group in &task.groups {
+            let (id, deleted) = (&group.group_id, self.only_here(&task.topics, group)?);
+            let Some(((topic, _), own)) = deleted.first_key_value() else { continue };
             let found = format!("group {id} has offsets of {topic} here that the source lacks");
             if own.commit_timestamp <= self.rewound_ms(topic) {
                 report.notes.push(format!("{found}, and keeps them").into());
@@ -255,12 +294,16 @@ async fn finish_commits(pending: Pending) -> Vec<Str> {
                 Answer::CommitOffsets(topics) => {
                     topics.iter().flat_map(|it| &it.partitions).map(|it| it.error).find(|it| !it.is_none())
                 }
+                Answer::DeleteOffsets(it) => {
+                    let errors = it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error);
+                    errors.chain([it.error]).find(|it| !it.is_none())
+                }
                 Answer::Done(code) => Some(code),
                 _ => Some(ErrorCode::UnknownServerError),
             },
             Err(code) => Some(code),
         };
-        problems.extend(error.map(|code| Str::from(format!("cannot commit the offsets of group {id}: {code}"))));
+        problems.extend(error.map(|code| Str::from(format!("cannot update the offsets of group {id}: {code}"))));
     }
     problems
 }

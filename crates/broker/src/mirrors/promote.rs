@@ -9,14 +9,14 @@ use types::{Offset, Str};
 use wire::mirror_report::Replica;
 use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
 
-use super::describe::{describe, describe_topic};
+use super::describe::{describe, describe_topic, divergence};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
 use super::settings::Patterns;
 use super::source::{EARLIEST, Source};
-use super::sync::same_topics;
+use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, invalid, source_groups, topics};
+use super::{Key, Mirrors, Result, cleanup, invalid, source_groups, topics};
 use crate::tasks;
 
 /// How long one request waits for the topics to become writable.
@@ -53,10 +53,23 @@ impl Mirrors {
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
         let (mut response, stops_mirror) =
             (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
+        let mut may_respond = true;
         if stops_mirror || !selection.pending(&view).is_empty() {
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
-                None => self.status(&view).await,
+                None => {
+                    let ends = match self.source(&view.name, &view.stored) {
+                        Ok(mut source) => last_round(self, &view.name, &mut source).await,
+                        Err(_) => BTreeMap::new(),
+                    };
+                    (view, may_respond) = (self.view(&request.name), !ends.is_empty());
+                    if view.version == 0 {
+                        return Err(invalid(format!("mirror {} has been deleted", view.name)));
+                    }
+                    let mut status = self.status(&view).await;
+                    status.source_ends.extend(ends);
+                    status
+                }
             };
             let described = selection.pending(&view).into_iter().map(|it| describe_topic(&it, "", &status));
             for name in described.filter(|it| it.state == TopicState::Failed.name()).map(|it| it.name) {
@@ -67,7 +80,7 @@ impl Mirrors {
             if request.dry_run || !response.blockers.is_empty() {
                 return Ok(respond(response, &view, &status, &selection));
             }
-            let mut update = self.stopping(&selection.pending(&view), &status);
+            let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
             update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
             self.update(&mut view, update).await?;
@@ -76,8 +89,18 @@ impl Mirrors {
         let are_writable =
             self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
         let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
+        if is_done && !is_planned && !request.dry_run {
+            if may_respond {
+                self.try_confirm_cleanup(&view.name).await;
+            }
+            // In a failover, this field is `--accept-retention`.
+            if request.truncate {
+                self.accept_cleanup(&view.name, &selection).await?;
+            }
+        }
         // A broker reports only when it has the same metadata, and so accepts writes.
         let view = self.view(&view.name);
+        response.notes.extend(cleanup::suspension_warning(&view));
         let mut status = self.status(&view).await;
         response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
         if !is_done {
@@ -102,11 +125,28 @@ impl Mirrors {
         Ok(respond(response, &view, &status, &selection))
     }
 
-    fn stopping(&self, topics: &[LocalTopic], status: &Gathered) -> MirrorUpdate {
+    pub(super) async fn try_confirm_cleanup(&self, name: &str) {
+        let mut view = self.view(name);
+        if let Ok(mut source) = self.source(name, &view.stored) {
+            tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(self.confirm_cleanup(&mut source, &mut view))).await;
+        }
+    }
+
+    async fn accept_cleanup(&self, name: &str, selection: &Selection) -> Result<()> {
+        let mut view = self.view(name);
+        let topics = cleanup::suspended(&view).into_iter().filter(|it| selection.includes(&it.image.name));
+        let updates: Vec<_> = topics.map(|it| it.update(vec![removal(key::CLEANUP_SUSPENDED)])).collect();
+        if updates.is_empty() { Ok(()) } else { self.update(&mut view, of_topics(updates)).await }
+    }
+
+    fn stopping(&self, topics: &[LocalTopic], status: &Gathered, is_planned: bool) -> MirrorUpdate {
         let updates = topics.iter().map(|topic| {
             let described = describe_topic(topic, "", status);
             let ends: Vec<Offset> = described.partitions.iter().map(|it| it.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
+            entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
+            entries.extend(topic.replace_offsets(key::GROUPS, &[]));
+            entries.extend((!is_planned).then(|| entry(key::CLEANUP_SUSPENDED, true)));
             entries.extend([
                 entry(key::LAG_MS, described.lag_ms),
                 entry(key::COMPLETE_MS, self.now_ms()),
@@ -202,9 +242,9 @@ impl Mirrors {
         }
         let at_source: BTreeMap<_, _> = found.groups.iter().map(|it| (&it.group_id, &it.commits)).collect();
         let mut local = Vec::new();
-        for id in self.gather(view, &task(view, GROUPS, names_of(topics))).await.complete()?.group_ids {
+        for id in self.gather_from_coordinators(view, &task(view, GROUPS, names_of(topics))).await?.group_ids {
             if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
-                let error = source_groups::check_unlisted(source, &id).await.err();
+                let error = source_groups::find_coordinator(source, &id).await.err();
                 response.blockers.extend(error.map(|it| Str::from(format!("group {id}: {}", it.message))));
             }
             if source.settings.selects_group(&id) {

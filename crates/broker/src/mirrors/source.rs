@@ -96,7 +96,7 @@ impl Source {
         if !self.cluster_id.is_empty() && found != self.cluster_id {
             let message = format!(
                 "{address} belongs to cluster {found}, but the source is cluster {}: correct the address with `vltava \
-                 mirrors alter --source`, or keep the copy with `vltava mirrors failover`",
+                 mirrors alter --source` and run `vltava mirrors resume`, or keep the copy with `vltava mirrors failover`",
                 self.cluster_id
             );
             return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Offset, Str};
+use types::{ErrorCode, Offset, Str};
 use wire::mirror_task::{Commit, Group};
 use wire::{ApiKey, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 
-use super::source::{self, REQUEST_TIMEOUT, Source};
+use super::source::{self, REQUEST_TIMEOUT, Source, SourceTopics};
 use super::{Key, Result};
 use crate::peers::{Address, Connection, PeerError};
 use crate::tasks;
@@ -49,13 +49,34 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
 }
 
 /// ListGroups silently omits a group that has no coordinator or may not be described. FindCoordinator reports both.
-pub(super) async fn check_unlisted(source: &mut Source, id: &Str) -> Result<()> {
+pub(super) async fn find_coordinator(source: &mut Source, id: &Str) -> Result<Address> {
     let (address, request) = (source.any.clone(), FindCoordinatorRequest { key: id.clone(), ..Default::default() });
     let mut connection = source.connect(&address).await?;
     let response = tasks::timeout(REQUEST_TIMEOUT, connection.ask_version(FIND_COORDINATOR_VERSION, &request)).await;
     let response = response.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
     source.release(&address, connection);
-    source::check(response.error_code, GROUP_RIGHT)
+    source::check(response.error_code, GROUP_RIGHT)?;
+    Ok(Address { host: response.host.detached(), port: response.port as u16 })
+}
+
+/// Reads one group's offsets from its coordinator, and then that broker's metadata of the topics.
+pub(super) async fn read_one(
+    source: &mut Source,
+    id: &Str,
+    topics: &[Str],
+    ends: &BTreeMap<Key, Offset>,
+) -> Result<(Group, SourceTopics)> {
+    let address = find_coordinator(source, id).await?;
+    let mut connection = source.connect(&address).await?;
+    let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), false)).await;
+    let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
+    source.release(&address, connection);
+    let mut group = Group { group_id: id.clone(), ..Group::default() };
+    for response in responses.into_iter().filter(|it| it.error_code != ErrorCode::GroupIdNotFound.code()) {
+        group.commits = commits_of(response, ends)?;
+    }
+    let described = source.ask(&address, &source::metadata_request(Some(topics))).await?.topics;
+    Ok((group, described.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect()))
 }
 
 async fn read_broker(

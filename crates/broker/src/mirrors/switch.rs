@@ -109,7 +109,7 @@ fn rewound(topic: &LocalTopic, reports: &Gathered) -> Step {
                                   `vltava mirrors failover --topics`, or delete the topic here to copy it again";
                     return Ok((topic.fail(reason), Vec::new()));
                 }
-                Some(_) => return Err(format!("broker {node} has not truncated {name}: see its log")),
+                Some(_) => return Err(format!("broker {node} has not saved and truncated {name}: see its log")),
             }
         }
         ranges.push(range(key, 0, common_end));

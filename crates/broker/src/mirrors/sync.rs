@@ -12,19 +12,20 @@ use wire::MirrorReport;
 use wire::mirror_report::SourceEnd;
 use wire::mirror_update::Topic as TopicUpdate;
 
-use super::copy::{check_identity, tombstone_ms};
+use super::copy::check_identity;
+use super::describe::divergence;
 use super::gather::Gathered;
 use super::local::{CLAMP, COMMIT};
 use super::source::{Source, SourceTopics};
-use super::view::{ACTIVE, LocalTopic, View, entry, of_topics};
-use super::{Key, Mirrors, Result, Running, acls, source_groups, topics};
+use super::view::{ACTIVE, LocalTopic, View, entry, of_topics, offset_entries};
+use super::{Key, Mirrors, Result, Running, acls, source_groups, tombstones, topics};
 use crate::tasks;
 
 /// ACLs are compared in one of this many rounds.
 const ROUNDS_PER_FULL: u64 = 6;
+/// How long a request that does not need the source waits for it.
+pub(super) const LAST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_PROBLEMS: usize = 20;
-/// The progress of a compacted topic is stored at most this often.
-const MIN_CHECKPOINT_MS: i64 = 10_000;
 
 /// The result of the coordinator's last round.
 #[derive(Default)]
@@ -107,6 +108,13 @@ async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
     }
 }
 
+/// One more round before a failover, in case the source still responds. Returns its end offsets, as far as it has.
+pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Source) -> BTreeMap<Key, Offset> {
+    let running = Running { name: name.clone(), ..Running::default() };
+    tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(round(mirrors, &running, source, false))).await;
+    running.sync.into_inner().source_ends
+}
+
 async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_full: bool) -> Result<Vec<Str>> {
     let mut view = mirrors.view(&running.name);
     let status = mirrors.status(&view).await;
@@ -123,6 +131,9 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
         known.retain(|key, _| view.topics.contains_key(&key.0));
         known.extend(ends);
     }
+    mirrors.watch_tombstones(source, &mut view).await?;
+    // The topics that remain suspended are reported, and must not stop the others.
+    let _ = mirrors.confirm_cleanup(source, &mut view).await;
     if view.state() != ACTIVE {
         return Ok(Vec::new());
     }
@@ -139,6 +150,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
         mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
     let mut found = source_groups::read(source, &copied, false).await;
     let count = found.groups.len();
+    mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await?;
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups).await?.problems);
     if found.problems.is_empty() {
         running.sync.lock().synced = Some((tasks::now(), count));
@@ -161,16 +173,16 @@ pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
 fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
-        return Some(topic.fail(&format!("partition {}: {}", failed.partition, failed.error)));
+        let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error));
+        update.entries.splice(0..0, offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
+        return Some(update);
     }
     let has_started = leaders.iter().all(|it| it.is_some_and(|it| it.high_watermark > 0 || it.source_end_offset == 0));
     if has_started && topic.stored.number(key::STARTED) < leaders.len() as i64 {
         return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
     }
     let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
-    let is_due =
-        complete_ms - topic.stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(tombstone_ms(&topic.stored)? / 4);
-    is_due.then(|| topic.update(vec![entry(key::COMPLETE_MS, complete_ms)]))
+    tombstones::checkpoint(&topic.stored, complete_ms).map(|entries| topic.update(entries))
 }
 
 impl Mirrors {
@@ -183,7 +195,7 @@ impl Mirrors {
         topics: &SourceTopics,
         is_full: bool,
     ) -> Result<Vec<(Str, Str)>> {
-        let mut plan = topics::plan(source, view, topics, true, self.now_ms()).await?;
+        let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
         for topic in std::mem::take(&mut plan.conflicts) {
             plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
         }

@@ -13,7 +13,7 @@ use wire::mirror_update::Topic as TopicUpdate;
 use super::copy::{Stop, check_identity};
 use super::source::{self, Source, SourceTopics};
 use super::view::{LocalTopic, View, entry};
-use super::{Result, configs, unavailable};
+use super::{Result, configs, tombstones, unavailable};
 
 /// The local epochs are raised this far above the source's, when half of that distance is left.
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
@@ -48,7 +48,7 @@ pub(super) async fn plan(
     view: &View,
     topics: &SourceTopics,
     all_configs: bool,
-    now_ms: i64,
+    now_ms: impl Fn() -> i64,
 ) -> Result<Plan> {
     let is_due =
         |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
@@ -58,7 +58,7 @@ pub(super) async fn plan(
         let configs = described.remove(name).transpose();
         if let Some(local) = view.topics.get(name) {
             let configs = configs.inspect_err(|error| plan.add_problem(name, &error.message)).unwrap_or_default();
-            plan.updates.extend(follow(source, view, local, topic, configs.as_ref()));
+            plan.updates.extend(follow(source, view, local, topic, configs.as_ref(), now_ms()));
             continue;
         }
         let configs = source::check(topic.error_code, "Read on the topic").and(configs);
@@ -70,7 +70,7 @@ pub(super) async fn plan(
             (Err(error), _) => plan.add_problem(name, &error.message),
             (Ok(configs), None) => {
                 let list = if view.image.topic(name).is_some() { &mut plan.conflicts } else { &mut plan.updates };
-                list.push(add(source, view, name, topic, &configs, now_ms));
+                list.push(add(source, view, name, topic, &configs, now_ms()));
             }
         }
     }
@@ -117,6 +117,7 @@ fn follow(
     local: &LocalTopic,
     topic: &SourceTopic,
     configs: Option<&Configs>,
+    now_ms: i64,
 ) -> Option<TopicUpdate> {
     match check_identity(Some(topic), local.stored.source_topic_id()) {
         _ if local.stored.state() != TopicState::Mirroring => return None,
@@ -131,6 +132,7 @@ fn follow(
         update.entries.push(entry(key::FIRST_LOCAL_EPOCH, highest_epoch(topic).saturating_add(EPOCH_MARGIN)));
     }
     if let Some(configs) = configs {
+        update.entries.extend(tombstones::observe(&local.stored, configs, now_ms));
         let own = view.image.configs_of(&ConfigResource::topic(&local.image.name)).cloned().unwrap_or_default();
         configs::merge(&mut update, &source.settings, configs, Some((&local.stored, &own)));
     }

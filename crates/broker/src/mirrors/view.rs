@@ -68,6 +68,13 @@ impl LocalTopic {
         TopicUpdate { name: self.image.name.clone(), topic_id: self.image.id, entries, ..TopicUpdate::default() }
     }
 
+    /// Stores a list that may be shorter than the stored one.
+    pub(super) fn replace_offsets(&self, name: &str, offsets: &[Offset]) -> Vec<Entry> {
+        let (mut entries, before) = (offset_entries(name, offsets), encode_offsets(name, &self.stored.offsets(name)));
+        entries.extend(before.iter().skip(entries.len()).map(|(name, _)| removal(name)));
+        entries
+    }
+
     /// The state comes last, so that it is never visible without the other entries.
     pub(super) fn enter(&self, state: TopicState, mut entries: Vec<Entry>) -> TopicUpdate {
         entries.push(entry(key::STATE, state.name()));

@@ -8,7 +8,7 @@ use batch::{BatchBuilder, EndTransactionMarker, Header, ValidatedBatch};
 use bytes::Bytes;
 use metadata::image::mirror::{MirroredTopic, TopicState, key};
 use parking_lot::Mutex;
-use storage::{Append, LogDirectory, Origin, RESET_PRODUCER_ID, StorageError, Truncation};
+use storage::{Append, LogDirectory, LogOptions, Origin, RESET_PRODUCER_ID, StorageError, Truncation};
 use types::{LeaderEpoch, NO_NODE, Offset};
 
 use super::{AppendError, Partition, Precedence, Unacknowledged};
@@ -24,6 +24,11 @@ pub(super) struct Mirroring {
     is_unsealed: AtomicBool,
     /// The source's cleanup configs were read after the records before this offset were copied.
     compactable_end: AtomicI64,
+    /// The source's retention limits, and its log start offset, before which they apply.
+    retention: Mutex<Option<Arc<LogOptions>>>,
+    source_start: AtomicI64,
+    /// This process has saved and truncated all that the current failback requires.
+    is_rewound: AtomicBool,
     /// The leader epoch in which this replica last appended the source's batches, and the offset after them.
     epoch: AtomicI32,
     end: AtomicI64,
@@ -50,6 +55,10 @@ impl Partition {
             *self.mirroring.topic.lock() = topic;
             if self.mirrored_in(TopicState::Mirroring).is_none() {
                 self.set_compactable_end(0);
+                self.set_source_start(0);
+            }
+            if self.mirrored_in(TopicState::Rewinding).is_none() {
+                self.mirroring.is_rewound.store(false, Ordering::Release);
             }
             let has_grown = self.is_leader() && self.seal_if_missed(self.leader_epoch());
             drop(gate);
@@ -63,12 +72,37 @@ impl Partition {
     pub(crate) fn compactable_end(&self) -> Offset {
         match self.mirroring.is_read_only.load(Ordering::Relaxed) {
             true => self.mirroring.compactable_end.load(Ordering::Acquire),
+            false if self.mirroring.stopped.lock().as_ref().is_some_and(MirroredTopic::is_cleanup_suspended) => 0,
             false => Offset::MAX,
         }
     }
 
     pub(crate) fn set_compactable_end(&self, end: Offset) {
         self.mirroring.compactable_end.store(end, Ordering::Release);
+    }
+
+    pub(crate) fn set_copied_retention(&self, limits: Option<Arc<LogOptions>>) {
+        *self.mirroring.retention.lock() = limits;
+    }
+
+    pub(crate) fn set_source_start(&self, offset: Offset) {
+        self.mirroring.source_start.store(offset, Ordering::Release);
+    }
+
+    /// The copied retention limits, and the offset up to which they may delete. The source still has the later records.
+    pub(crate) fn copied_retention(&self) -> Option<(Arc<LogOptions>, Offset)> {
+        let (limits, end) =
+            (self.mirroring.retention.lock().clone()?, self.mirroring.source_start.load(Ordering::Acquire));
+        (end > self.log_start() && self.mirrored_in(TopicState::Mirroring).is_some()).then_some((limits, end))
+    }
+
+    /// Applies the copied retention limits to a leader's local log.
+    pub(crate) fn expire_mirrored(&self) -> Result<(), StorageError> {
+        let Some((limits, end)) = self.copied_retention().filter(|_| self.is_leader()) else { return Ok(()) };
+        crate::tasks::block_in_place(|| {
+            let Some(expired) = self.log.expired_end(&limits, self.context.clock.now_ms())? else { return Ok(()) };
+            self.log.advance_log_start(expired.min(end)).map(|()| self.announce_log_start())
+        })
     }
 
     /// A replica that missed the switch can win an unclean election. It then appends the final markers before any other
@@ -220,49 +254,68 @@ impl Partition {
         Ok(())
     }
 
-    /// For a failback, truncates the records that the new source does not have. Every replica does that by itself,
-    /// before it takes its role in the new leader epoch.
-    pub(crate) fn rewind_mirrored(&self, directory: &Arc<LogDirectory>) {
-        let Some(topic) = self.mirrored_in(TopicState::Rewinding) else { return };
-        let ends = topic.offsets(key::COMMON_ENDS);
-        let Some(&common_end) = ends.get(self.number() as usize).filter(|end| **end >= 0) else { return };
-        let target = match topic.text(key::REMOVES) {
-            "tail" => common_end,
-            "all" => 0,
-            _ => return,
-        };
-        self.log.write_queued();
-        if self.log_end() <= target {
-            return;
-        }
-        // A log is never truncated during a term.
-        self.become_follower(NO_NODE, self.leader_epoch());
-        let _gate = self.write_gate.lock();
-        if let Err(error) = self.save_and_truncate(directory, common_end, target) {
-            tracing::error!(partition = %self, %error, "cannot truncate for a failback; restart the broker to try again");
+    /// For a failback that truncates: where the common records end, and where the log must end.
+    fn rewind_offsets(&self) -> Option<(Offset, Offset)> {
+        let topic = self.mirrored_in(TopicState::Rewinding)?;
+        let common_end =
+            topic.offsets(key::COMMON_ENDS).get(self.number() as usize).copied().filter(|end| *end >= 0)?;
+        match topic.text(key::REMOVES) {
+            "tail" => Some((common_end, common_end)),
+            "all" => Some((common_end, 0)),
+            _ => None,
         }
     }
 
+    /// A log that is short enough may still have a split transaction to save.
+    pub(crate) fn awaits_rewind(&self) -> bool {
+        !self.mirroring.is_rewound.load(Ordering::Acquire) && self.rewind_offsets().is_some()
+    }
+
+    /// For a failback, truncates the records that the new source does not have. Every replica does that by itself,
+    /// before it takes its role in the new leader epoch.
+    pub(crate) fn rewind_mirrored(&self, directory: &Arc<LogDirectory>) {
+        let Some((common_end, target)) = self.rewind_offsets() else { return };
+        self.log.write_queued();
+        // An earlier attempt may have ended between the truncation and the copy of a split transaction.
+        let is_unfinished = common_end > 0 && self.log_end() == common_end && self.awaits_rewind();
+        if self.log_end() > target {
+            // A log is never truncated during a term.
+            self.become_follower(NO_NODE, self.leader_epoch());
+        } else if !is_unfinished {
+            return self.mirroring.is_rewound.store(true, Ordering::Release);
+        }
+        let _gate = self.write_gate.lock();
+        let is_done = self.save_and_truncate(directory, common_end, target).unwrap_or_else(|error| {
+            tracing::error!(partition = %self, %error, "cannot truncate for a failback; restart the broker to try again");
+            false
+        });
+        self.mirroring.is_rewound.store(is_done, Ordering::Release);
+    }
+
+    /// Returns false if a copy is incomplete.
     fn save_and_truncate(
         &self,
         directory: &Arc<LogDirectory>,
         common_end: Offset,
         target: Offset,
-    ) -> Result<(), StorageError> {
-        if !self.save_from(directory, common_end)? {
-            return Ok(());
+    ) -> Result<bool, StorageError> {
+        if self.log_end() > common_end {
+            if !self.save_from(directory, common_end)? {
+                return Ok(false);
+            }
+            self.truncate_for_failback(directory, common_end)?;
         }
-        self.truncate_for_failback(directory, common_end)?;
         // These transactions have lost their markers, and the new source has aborted them.
         let cut = self.log.active_producers()?.into_iter().filter_map(|it| it.transaction_start).min();
-        if self.save_from(directory, cut.unwrap_or(common_end))? && target < common_end {
+        let is_saved = self.save_from(directory, cut.unwrap_or(common_end))?;
+        if is_saved && target < common_end {
             if self.log_start() < self.log_end() {
                 // The source has these records too, so an incomplete copy is enough.
                 directory.keep_copy(&self.log, self.log_start(), Truncation::Refetched)?;
             }
             self.truncate_for_failback(directory, target)?;
         }
-        Ok(())
+        Ok(is_saved)
     }
 
     /// Returns false if the copy is incomplete.

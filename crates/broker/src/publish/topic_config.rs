@@ -21,6 +21,7 @@ pub(super) struct TopicConfig {
     allows_unclean_election: bool,
     throttled_as_leader: Throttled,
     throttled_as_follower: Throttled,
+    copied_retention: Option<Arc<LogOptions>>,
     pub(super) mirrored: Option<metadata::image::mirror::MirroredTopic>,
 }
 
@@ -68,21 +69,23 @@ impl TopicConfig {
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
         let mut options_of_log = log_options(&options, &producers, settings, memory);
-        crate::mirrors::defer_retention(image, topic, &mut options_of_log);
+        let copied_retention = crate::mirrors::defer_retention(image, topic, &mut options_of_log);
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
             tier: TierRules::of(&options, config::RemoteOptions::resolve(&set, |name| layers.value(name))),
             allows_unclean_election: options.unclean_leader_election_enable,
+            copied_retention,
             mirrored: image.mirrored_topic(topic),
             throttled_as_leader: Throttled::of(&options.leader_replication_throttled_replicas, settings.node_id()),
             throttled_as_follower: Throttled::of(&options.follower_replication_throttled_replicas, settings.node_id()),
         }
     }
 
-    /// Marks a replica as throttled or not, and as open to unclean elections or not.
+    /// Marks a replica as throttled or not, and as open to unclean elections or not. Sets a mirror's retention.
     pub(super) fn apply_throttles(&self, partition: &Partition) {
         partition.set_allows_unclean_election(self.allows_unclean_election);
+        partition.set_copied_retention(self.copied_retention.clone());
         let number = partition.number();
         partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }

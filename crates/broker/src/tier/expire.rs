@@ -21,12 +21,16 @@ impl Leader<'_> {
             (self.chain()?, self.partition.log().options(), self.partition.local_start());
         if options.delete && self.tiering() != Tiering::Off {
             let now_ms = self.remote.logs.clock.now_ms();
-            let oldest_ms = if options.retention_ms < 0 { TimestampMs::MIN } else { now_ms - options.retention_ms };
             let size = chain.size_below(local_start) + self.partition.log().size_from(local_start);
-            let excess = u64::try_from(options.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
+            let retained_from = |limits: &storage::LogOptions| {
+                let oldest_ms = if limits.retention_ms < 0 { TimestampMs::MIN } else { now_ms - limits.retention_ms };
+                let excess = u64::try_from(limits.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
+                chain.retained_from(oldest_ms, excess, local_start)
+            };
+            let mirrored = self.partition.copied_retention().map_or(0, |(limits, end)| retained_from(&limits).min(end));
             // Nothing is known about the records in a gap at the start until the store was searched for them.
             if chain.covered_from(chain.log().start) > chain.log().start || tasks::now() < self.next_gap_search {
-                self.move_start(chain.retained_from(oldest_ms, excess, local_start)).await?;
+                self.move_start(retained_from(&options).max(mirrored)).await?;
             }
         }
         let (chain, is_tiered) = (self.chain()?, self.partition.log().is_tiered());

@@ -57,7 +57,7 @@ enum Verb {
     #[command(after_help = "Examples:
   vltava mirrors failover old --dry-run     shows what would be lost
   vltava mirrors failover old")]
-    Failover(switch::Switch),
+    Failover(switch::Failover),
     /// Delete a mirror and its credentials after the switch. The topics stay.
     #[command(after_help = "Examples:\n  vltava mirrors delete old")]
     Delete(Named),
@@ -86,7 +86,7 @@ impl Mirrors {
                 Verb::Pause(verb) => verb.run(&admin, "pause").await,
                 Verb::Resume(verb) => verb.run(&admin, "resume").await,
                 Verb::Promote(verb) => verb.run(&admin).await,
-                Verb::Failover(verb) => verb.run(&admin, None).await,
+                Verb::Failover(verb) => verb.run(&admin).await,
                 Verb::Delete(verb) => verb.run(&admin, "delete").await,
             }
         })

@@ -5,11 +5,12 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use health::finding::some_of;
 use terminal::exit::Failure;
 use terminal::output::{Report, counted, explain};
 use tokio::time::Instant;
 use vltava_client::{Admin, AdminError, ErrorCode};
-use wire::mirror_response::Mirror;
+use wire::mirror_response::{Mirror, Topic};
 use wire::{MirrorRequest, MirrorResponse};
 
 use super::Named;
@@ -34,7 +35,16 @@ pub(super) struct Promote {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Switch {
+pub(super) struct Failover {
+    #[command(flatten)]
+    switch: Switch,
+    /// Apply the copied retention and compaction configs, although the source may have changed them since.
+    #[arg(long)]
+    accept_retention: bool,
+}
+
+#[derive(Debug, Args)]
+struct Switch {
     #[command(flatten)]
     mirror: Named,
     /// Only the topics that match these regular expressions. The mirror continues with the others.
@@ -50,16 +60,23 @@ pub(super) struct Switch {
 
 impl Promote {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        self.switch.run(admin, Some(self.idle)).await
+        self.switch.run(admin, Some(self.idle), false).await
+    }
+}
+
+impl Failover {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        self.switch.run(admin, None, self.accept_retention).await
     }
 }
 
 impl Switch {
     /// A promotion has an idle time, and a failover has none.
-    pub(super) async fn run(self, admin: &Admin, idle: Option<u32>) -> Result<Report, Failure> {
+    async fn run(self, admin: &Admin, idle: Option<u32>, accepts_retention: bool) -> Result<Report, Failure> {
         let request = MirrorRequest {
             topics: self.topics.clone().unwrap_or_default().into(),
             dry_run: self.dry_run,
+            truncate: accepts_retention,
             quiet_ms: i64::from(idle.unwrap_or(0)) * 1_000,
             ..self.mirror.request(if idle.is_some() { "promote" } else { "failover" })
         };
@@ -128,8 +145,14 @@ fn progress(response: &MirrorResponse) -> String {
     format!("{lag}{}{}", response.blockers[0], more.unwrap_or_default())
 }
 
+/// The lag of the partitions whose offsets are known.
+fn known_lag(topic: &Topic) -> i64 {
+    let known = topic.partitions.iter().filter(|it| it.end_offset >= 0 && it.source_end_offset > it.end_offset);
+    known.map(|it| it.source_end_offset - it.end_offset).fold(0, i64::saturating_add).max(topic.lag_records)
+}
+
 fn report_loss(mirror: &Mirror, report: &mut Report) {
-    let missing = mirror.topics.iter().fold(0, |sum: i64, it| sum.saturating_add(it.lag_records.max(0)));
+    let missing = mirror.topics.iter().map(known_lag).fold(0, i64::saturating_add);
     let ages = || mirror.topics.iter().map(|it| it.lag_ms);
     let period = match ages().max().filter(|_| ages().all(|ms| ms >= 0)) {
         Some(ms) => format!("in the {} s before the switch, or accepts later", seconds(ms.max(1_000))),
@@ -139,6 +162,10 @@ fn report_loss(mirror: &Mirror, report: &mut Report) {
         "may be lost: {} seen at the source, and whatever it accepted {period}",
         counted(missing, "record")
     ));
+    let unknown: Vec<_> = mirror.topics.iter().filter(|it| it.lag_records < 0).map(|it| &it.name).collect();
+    if !unknown.is_empty() {
+        report.line(format!("more may be missing in {}, where the lag is not known", some_of(&unknown)));
+    }
     let aborted = mirror.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.aborted_transactions > 0).count();
     if aborted > 0 {
         let partitions = counted(aborted, "partition");

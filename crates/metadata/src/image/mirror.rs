@@ -47,6 +47,14 @@ pub mod key {
     pub const SOURCE_ENDS: &str = "source.ends";
     /// By partition: the number of transactions that the switch has aborted.
     pub const ABORTED: &str = "aborted";
+    /// By partition: from where the source may have other records than the copy; -1 if it has not diverged.
+    pub const DIVERGED_AT: &str = "diverged.at";
+    /// The fingerprints of the source's groups that have offsets in the topic.
+    pub const GROUPS: &str = "groups";
+    /// Changes when the topic is resumed after a failure.
+    pub const RESUMED: &str = "resumed";
+    /// Set by a failover, until the source or an operator confirms the copied retention and compaction configs.
+    pub const CLEANUP_SUSPENDED: &str = "cleanup.suspended";
     /// Precedes the name of a topic config. The value is the one that was last seen at the source.
     pub const COPIED_PREFIX: &str = "config.";
 }
@@ -104,6 +112,16 @@ impl MirroredTopic {
     /// One value; -1 if it is not set.
     pub fn number(&self, key: &str) -> i64 {
         self.text(key).parse().unwrap_or(-1)
+    }
+
+    /// A topic config as it was last copied from the source; empty if it was not.
+    pub fn copied_config(&self, name: &str) -> &str {
+        self.text(&format!("{}{name}", key::COPIED_PREFIX))
+    }
+
+    /// See [`key::CLEANUP_SUSPENDED`]. The deletion of the mirror ends it too.
+    pub fn is_cleanup_suspended(&self) -> bool {
+        !self.text(key::CLEANUP_SUSPENDED).is_empty() && !self.mirror().is_empty()
     }
 
     /// The name of its mirror.

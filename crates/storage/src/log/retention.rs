@@ -79,6 +79,12 @@ impl Log {
         })
     }
 
+    /// The offset before which [`Log::retain`] would delete the records, if the log had these options.
+    pub fn expired_end(&self, options: &LogOptions, now_ms: TimestampMs) -> Result<Option<Offset>, StorageError> {
+        let state = self.state.load();
+        if self.expires_locally(&state) { deletable(&state, options, now_ms) } else { Ok(None) }
+    }
+
     /// Removes the closed segments that end at or before this offset, and moves the log's start there.
     fn delete_before(
         &self,

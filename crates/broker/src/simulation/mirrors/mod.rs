@@ -17,6 +17,7 @@ use std::sync::Arc;
 use batch::{BatchBuilder, Batches};
 use config::Settings;
 use runtime::Random;
+use types::test_size::is_short;
 use types::{ErrorCode, NodeId, Offset};
 use vltava_client::ClientConfig;
 use wire::mirror_request::Setting;

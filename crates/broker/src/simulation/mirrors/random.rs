@@ -15,7 +15,8 @@ fn run(seed: u64) {
     pair.source().employ();
     let client_id = if seed % 3 == 1 { OLD_PROTOCOL } else { FORTH };
     pair.create(&[("topics.include", "orders,input,table"), ("client.id", client_id)]);
-    for (mut step, fault) in script_of(&source).into_iter().zip(cluster_script(seed ^ 0x77, LENGTH)) {
+    let steps = if is_short() { LENGTH / 4 } else { LENGTH };
+    for (mut step, fault) in script_of(&source).into_iter().zip(cluster_script(seed ^ 0x77, LENGTH)).take(steps) {
         // A consumer can see records that a power cut then takes. That is a divergence, which has its own scenario.
         if matches!(step.deed, Deed::CutPower { .. } | Deed::CutAllPower | Deed::Outage) {
             step.deed = Deed::Kill;
@@ -53,7 +54,7 @@ fn switch_with_kills(target: &mut World, request: &MirrorRequest) -> MirrorRespo
         let mut states = world.nodes().filter_map(|node| node.cluster.image().mirrored_topic("orders"));
         states.any(|it| it.state().name().starts_with("stop"))
     };
-    for _ in 0..3 {
+    for _ in 0..if is_short() { 1 } else { 3 } {
         target.begin(target.mirror_call(request));
         target.run_until(target.random.next_u64() % 1_000, has_started);
         target.run_for(target.random.next_u64() % 8);

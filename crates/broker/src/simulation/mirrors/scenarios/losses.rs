@@ -97,15 +97,103 @@ fn delete_retention_that_was_lowered_during_a_pause_fails_the_topic() {
 }
 
 #[test]
-fn group_that_was_deleted_at_the_source_blocks_a_promotion() {
-    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+fn compaction_configs_that_were_changed_and_restored_count_until_the_copy_has_caught_up() {
+    let changes = [
+        (&COMPACT[..3], "delete.retention.ms", ["500", "86400000"], true),
+        (&COMPACT[..3], "delete.retention.ms", ["500", "86400000"], false),
+        (&COMPACT[1..], "cleanup.policy", ["compact", "delete"], true),
+    ];
+    for (configs, name, values, is_during_pause) in changes {
+        let pair = pair_of(&single(), &single(), configs).copy(&[]);
+        let set = |value: &str| {
+            pair.source().set_topic_config(name, value);
+            pair.source().run_for(3_000);
+        };
+        values.into_iter().filter(|_| !is_during_pause).for_each(set);
+        pair.run("pause");
+        set(values[usize::from(!is_during_pause)]);
+        pair.source().append_each(&["d", "e", "f"]);
+        assert!(pair.source().machine(1).compact());
+        set(values[1]);
+        pair.target().stop(1);
+        pair.target().restart(1);
+        pair.run("resume");
+        if is_during_pause {
+            pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains("tombstones"));
+        } else {
+            pair.target().until_copied(FORTH, 6);
+        }
+    }
+}
+
+#[test]
+fn copied_retention_deletes_only_what_the_source_has_deleted() {
+    let pair = pair_of(&single(), &single(), &[("retention.ms", "20000")]).copy(&[("log.start.follow", "false")]);
+    pair.source().delete_before(1);
+    pair.source().append_each(&["d"]);
+    for (wait_ms, values) in [(2_000, &["a", "b", "c", "d"][..]), (20_000, &["b", "c", "d"])] {
+        pair.target().run_for(wait_ms);
+        pair.target().machine(1).maintain();
+        assert_eq!(pair.target().values(), values);
+    }
+}
+
+#[test]
+fn failover_suspends_cleanup_until_the_source_or_the_operator_confirms_the_configs() {
+    const CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact,delete"), ("retention.ms", "9000"), COMPACT[1]];
+    for (at_source, ending, expected) in
+        [("-1", "return", -1), ("8000", "return", 9_000), ("-1", "failover", 9_000), ("-1", "delete", 9_000)]
+    {
+        let pair = pair_of(&single(), &single(), CONFIGS).copy(&[("sync.interval.ms", "15000")]);
+        pair.source().set_topic_config("retention.ms", at_source);
+        pair.source().stop(1);
+        assert!(pair.run("failover").notes.iter().any(|it| it.contains("--accept-retention")));
+        pair.target().append_each(&["d"]);
+        pair.target().run_for(9_500);
+        pair.target().machine(1).maintain();
+        assert!(!pair.target().machine(1).compact());
+        assert_eq!(pair.target().values(), ["a", "b", "c", "d"]);
+        if ending == "return" {
+            pair.source().restart(1);
+            pair.target().until(&action(FORTH, "describe"), |it| it.mirrors[0].problems.is_empty());
+        } else {
+            pair.target().until_done(&MirrorRequest { truncate: true, ..action(FORTH, ending) });
+        }
+        let leader = pair.target().leader(TOPIC, 0);
+        assert_eq!((leader.log().options().retention_ms, leader.compactable_end()), (expected, Offset::MAX));
+    }
+}
+
+#[test]
+fn failover_takes_the_last_changes_of_a_source_that_responds() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[("sync.interval.ms", "600000")]);
+    pair.source().set_topic_config("retention.ms", "900000000");
     pair.source().commit_offset("g", 2);
+    pair.target().commit_offset("local", 1);
+    assert!(pair.run("failover").notes.is_empty());
+    assert_eq!(pair.target().leader(TOPIC, 0).log().options().retention_ms, 900_000_000);
+    assert_eq!(pair.target().group_offset("g", TOPIC), 2);
+}
+
+#[test]
+fn deletion_of_a_group_follows_the_source_but_that_of_its_topic_does_not() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    ["deleted", "moved", "kept"].into_iter().for_each(|group| pair.source().commit_offset(group, 2));
     pair.source().run_for(3_000);
-    let deletion = wire::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() };
-    pair.source().call(2, deletion.clone());
-    pair.target().until_blocked(&action(FORTH, "promote"), "group g has offsets of t here that the source lacks");
-    pair.target().call(2, deletion);
-    pair.run("promote");
+    pair.target().commit_offset("moved", 3);
+    pair.target().commit_in_epoch("local", 1, -1);
+    pair.target().stop(1);
+    let groups_names = vec!["deleted".into(), "moved".into()];
+    pair.source().call(2, wire::DeleteGroupsRequest { groups_names, ..Default::default() });
+    pair.target().restart(1);
+    pair.target().run_for(3_000);
+    pair.target().until_blocked(&action(FORTH, "promote"), "group local has offsets of t here that the source lacks");
+    pair.source().delete_topic();
+    pair.source().run_for(2_000);
+    pair.source().stop(1);
+    pair.run("failover");
+    let offsets = ["deleted", "moved", "kept", "local"].map(|group| pair.target().group_offset(group, TOPIC));
+    assert_eq!(offsets, [-1, 3, 2, 1]);
 }
 
 #[test]
@@ -137,6 +225,15 @@ fn failback_keeps_history_that_the_standby_has_deleted() {
 
 #[test]
 fn failback_waits_for_an_open_transaction_and_saves_its_records() {
+    fail_back_with_split_transaction(false);
+}
+
+#[test]
+fn split_transaction_is_saved_after_a_crash_that_follows_the_truncation() {
+    fail_back_with_split_transaction(true);
+}
+
+fn fail_back_with_split_transaction(crashes: bool) {
     let pair = pair_of(&single(), &single(), &[]).copy(&[]);
     let (mut records, now_ms) = (BatchBuilder::new(0).producer(8, 0, 0).transactional(), pair.source().clock.now_ms());
     records.append(now_ms, None, Some(&[b'x'; 5_000][..]), &[]);
@@ -147,7 +244,17 @@ fn failback_waits_for_an_open_transaction_and_saves_its_records() {
     old.until_blocked(&request, "open transaction");
     let marker = batch::EndTransactionMarker { committed: true, coordinator_epoch: 0 };
     old.append_batch(BatchBuilder::end_transaction(8, 0, now_ms, marker));
+    if crashes {
+        // The marker's copy fits, and the transaction's does not.
+        old.machine(1).node().unwrap().directories.at(0).unwrap().limit_copies(18_000);
+    }
     assert!(old.until_done(&request).notes.iter().any(|it| it.contains("may have committed here")));
+    if crashes {
+        old.run_for(2_000);
+        assert_eq!(old.leader(TOPIC, 0).log_end(), 4);
+        old.lose_power(1);
+        old.restart(1);
+    }
     old.until_done(&action(BACK, "promote"));
     let copies = old.machine(1).node().unwrap().directories.at(0).unwrap().strays().unwrap();
     assert!(copies.len() == 2 && copies.iter().any(|it| it.bytes > 5_000));

@@ -20,6 +20,11 @@ const COMPACT: &[(&str, &str)] = &[
     ("delete.retention.ms", "5000"),
 ];
 
+/// The short form runs only the first variant of a scenario that needs several brokers.
+fn variants<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    all.into_iter().take(if is_short() { 1 } else { usize::MAX })
+}
+
 fn single() -> Shape {
     Shape { breaks: 0, ..Shape::single(2) }
 }
@@ -115,12 +120,13 @@ impl World {
         );
     }
 
-    fn commit_offset(&mut self, group: &str, committed_offset: Offset) {
-        let partitions = vec![offset_commit_request::Partition {
-            committed_offset,
-            committed_leader_epoch: 0,
-            ..Default::default()
-        }];
+    fn commit_offset(&mut self, group: &str, offset: Offset) {
+        self.commit_in_epoch(group, offset, 0);
+    }
+
+    fn commit_in_epoch(&mut self, group: &str, committed_offset: Offset, committed_leader_epoch: i32) {
+        let partitions =
+            vec![offset_commit_request::Partition { committed_offset, committed_leader_epoch, ..Default::default() }];
         let topics = vec![offset_commit_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
         let (request, mut client) =
             (OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }, self.client("consumer"));
@@ -228,7 +234,7 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
 
 #[test]
 fn copy_starts_at_the_log_start_offset_of_the_source_and_follows_it() {
-    for start in [2, 3] {
+    for start in variants([2, 3]) {
         let pair = pair_of(&single(), &shape(2), &[]);
         pair.source().delete_before(start);
         let pair = pair.copy(&[]);
@@ -301,7 +307,10 @@ fn recreated_source_topic_fails_the_topic_with_and_without_topic_ids() {
 
 #[test]
 fn unclean_election_at_the_source_fails_the_topic() {
-    for (client_id, values) in [(FORTH, &["1", "2", "3"][..]), (OLD_PROTOCOL, &["1", "2", "3"]), (OLD_PROTOCOL, &[])] {
+    let written = &["1", "2", "3"][..];
+    // Without diverging epochs, all records of the source count as missing.
+    for (client_id, values, lag) in variants([(FORTH, written, 3), (OLD_PROTOCOL, written, 4), (OLD_PROTOCOL, &[], 1)])
+    {
         let pair = Pair::new(&shape(1), &single());
         pair.0.iter().for_each(|world| world.borrow_mut().outages.is_directed = true);
         let mut source = pair.source();
@@ -322,6 +331,7 @@ fn unclean_election_at_the_source_fails_the_topic() {
         drop(source);
         pair.run("resume");
         pair.assert_fails("diverged");
+        assert_eq!(pair.run("failover").mirrors[0].topics[0].lag_records, lag);
     }
 }
 
@@ -341,16 +351,22 @@ fn lag_beyond_delete_retention_fails_a_compacted_topic_unless_that_is_allowed() 
 }
 
 #[test]
-fn another_cluster_at_the_address_stops_the_copy_until_the_source_is_back() {
-    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
-    NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
-    pair.source().kill(1);
-    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "stalled" && it.error.contains("belongs to cluster"));
-    NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
-    pair.source().restart(1);
-    pair.source().append_each(&["d"]);
-    pair.target().until_copied(FORTH, 4);
-    pair.assert_same(TOPIC, 0, 4);
+fn another_cluster_at_the_address_fails_the_topic_until_it_is_resumed() {
+    // With the long interval, only the leader knows of the failure.
+    for interval in ["500", "600000"] {
+        let pair = pair_of(&single(), &single(), &[]).copy(&[("sync.interval.ms", interval)]);
+        NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
+        pair.source().kill(1);
+        pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains("belongs to cluster"));
+        NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
+        pair.source().restart(1);
+        pair.source().append_each(&["d"]);
+        pair.target().run_for(2_000);
+        assert_eq!(pair.target().values(), ["a", "b", "c"]);
+        pair.run("resume");
+        pair.target().until_copied(FORTH, 4);
+        pair.assert_same(TOPIC, 0, 4);
+    }
 }
 
 #[test]
@@ -380,7 +396,7 @@ fn existing_topic_is_only_taken_if_it_is_empty() {
 
 #[test]
 fn failback_saves_and_truncates_on_every_replica_and_rewinds_groups() {
-    for configs in [&[][..], &COMPACT[..1]] {
+    for configs in variants([&[][..], &COMPACT[..1]]) {
         let pair = pair_of(&shape(1), &single(), configs).copy(&[]);
         pair.run("pause");
         pair.source().append_each(&["lost", "lost too"]);

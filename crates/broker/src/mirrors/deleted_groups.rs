@@ -1,0 +1,114 @@
+//! Deletes copied group offsets that the source has deleted. Otherwise the group would skip records after a switch.
+//!
+//! Each topic stores a fingerprint for each group that had offsets in it at the source. Only a group whose fingerprint
+//! has disappeared is checked, so groups that exist only in this cluster are not affected.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use metadata::image::mirror::{TopicState, key};
+use types::{Offset, Str};
+use wire::mirror_task::Group;
+
+use super::gather::task;
+use super::local::{DELETE, GROUPS};
+use super::source::Source;
+use super::source_groups::{self, SourceGroups};
+use super::sync::same_topics;
+use super::view::{View, of_topics};
+use super::{Key, Mirrors, Result, unavailable};
+
+/// The fingerprints of one topic.
+const MAX_GROUPS: usize = 10_000;
+/// A fingerprint's low bits are a hash of the partitions, and the others a hash of the group id.
+const PARTITION_BITS: i64 = 0xffff;
+
+/// FNV-1a. The result is stored, so the function must not change.
+fn hash(bytes: impl Iterator<Item = u8>) -> i64 {
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)) as i64
+}
+
+fn group_bits(id: &str) -> i64 {
+    hash(id.bytes()) & !PARTITION_BITS
+}
+
+fn fingerprints(groups: &[Group]) -> BTreeMap<Str, BTreeSet<i64>> {
+    let mut by_topic: BTreeMap<Str, BTreeSet<i64>> = BTreeMap::new();
+    for group in groups {
+        for commits in group.commits.chunk_by(|a, b| a.topic == b.topic) {
+            let partitions = hash(commits.iter().flat_map(|it| it.partition.to_be_bytes())) & PARTITION_BITS;
+            by_topic.entry(commits[0].topic.clone()).or_default().insert(group_bits(&group.group_id) | partitions);
+        }
+    }
+    by_topic
+}
+
+impl Mirrors {
+    /// Runs before the offsets in `found` are committed, and adds its problems there. `copied` has their partitions.
+    pub(super) async fn follow_deleted_groups(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        copied: &BTreeMap<Key, Offset>,
+        found: &mut SourceGroups,
+    ) -> Result<()> {
+        let (mut by_topic, mut changed) = (fingerprints(&found.groups), Vec::new());
+        let mut missing: BTreeMap<i64, BTreeSet<Str>> = BTreeMap::new();
+        for topic in view.topics_in(TopicState::Mirroring) {
+            let stored = BTreeSet::from_iter(topic.stored.offsets(key::GROUPS));
+            let mut current = by_topic.remove(&topic.image.name).unwrap_or_default();
+            if !topic.keys().iter().all(|key| copied.contains_key(key)) {
+                current.extend(&stored);
+            }
+            for fingerprint in stored.difference(&current) {
+                missing.entry(fingerprint & !PARTITION_BITS).or_default().insert(topic.image.name.clone());
+            }
+            changed.extend((stored != current).then_some((topic, stored, current)));
+        }
+        if found.problems.is_empty() && !missing.is_empty() {
+            found.problems.extend(self.delete_missing(source, view, copied, &missing).await.err().map(|it| it.message));
+        }
+        let (is_complete, mut updates) = (found.problems.is_empty(), Vec::new());
+        for (topic, stored, mut current) in changed {
+            if !is_complete {
+                current.extend(&stored);
+            }
+            if current.len() > MAX_GROUPS {
+                let name = &topic.image.name;
+                let problem = format!("topic {name} has over {MAX_GROUPS} groups to track: add some to groups.exclude");
+                found.problems.push(problem.into());
+            }
+            let current: Vec<i64> = current.into_iter().take(MAX_GROUPS).collect();
+            if !current.iter().eq(&stored) {
+                updates.push(topic.update(topic.replace_offsets(key::GROUPS, &current)));
+            }
+        }
+        if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
+    }
+
+    /// `missing` has the topics to check, by the hash of the group id.
+    async fn delete_missing(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        copied: &BTreeMap<Key, Offset>,
+        missing: &BTreeMap<i64, BTreeSet<Str>>,
+    ) -> Result<()> {
+        let names = view.topics.keys().cloned().collect();
+        for id in self.gather_from_coordinators(view, &task(view, GROUPS, names)).await?.group_ids {
+            let Some(topics) = missing.get(&group_bits(&id)).filter(|_| source.settings.selects_group(&id)) else {
+                continue;
+            };
+            let topics: Vec<Str> = topics.iter().cloned().collect();
+            let read = source_groups::read_one(source, &id, &topics, copied).await;
+            let (group, described) = read.map_err(|error| unavailable(format!("group {id}: {}", error.message)))?;
+            // The offsets of a deleted or hidden topic disappear too, but its copy must keep them.
+            if same_topics(view, &described).len() < topics.len() {
+                return Err(unavailable(format!("group {id}: the source no longer shows one of its topics")));
+            }
+            if let Some(problem) = self.copy_offsets(view, DELETE, &topics, vec![group]).await?.problems.pop() {
+                return Err(unavailable(problem));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! How long the source keeps tombstones. A `delete.retention.ms` that it had earlier counts until the copy has all
+//! records of that time.
+
+use metadata::image::Configs;
+use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use types::{Str, TimestampMs};
+use wire::mirror_update::Entry;
+
+use super::source::Source;
+use super::view::{ACTIVE, View, entry, names_of, of_topics, removal};
+use super::{Mirrors, Result, configs};
+
+/// The value that was last seen at the source, if it has ever changed. It is `none` without compaction.
+const LAST_MS: &str = "tombstones.last.ms";
+/// The lowest of the earlier values that still count, and the time of the last change.
+const EARLIER_MS: &str = "tombstones.earlier.ms";
+const CHANGED_MS: &str = "tombstones.changed.ms";
+/// The progress of a compacted topic is stored at most this often.
+const MIN_CHECKPOINT_MS: i64 = 10_000;
+
+fn parse<'a>(config: impl Fn(&str) -> &'a str) -> Option<i64> {
+    config("cleanup.policy").contains("compact").then(|| config("delete.retention.ms").parse().unwrap_or(i64::MAX))
+}
+
+/// `None` for a topic that is not compacted.
+pub(super) fn configured_ms(configs: &Configs) -> Option<i64> {
+    parse(|name| configs.get(name).map_or("", Str::as_str))
+}
+
+fn last_ms(stored: &MirroredTopic) -> Option<i64> {
+    match stored.text(LAST_MS) {
+        "" => parse(|name| stored.copied_config(name)),
+        last => last.parse().ok(),
+    }
+}
+
+/// The shortest retention of the tombstones that may not have been copied yet.
+pub(super) fn retention_ms(stored: &MirroredTopic) -> Option<i64> {
+    last_ms(stored).into_iter().chain(stored.text(EARLIER_MS).parse::<i64>().ok()).min()
+}
+
+/// The entries that record a change at the source. The configs were read before `now_ms`.
+pub(super) fn observe(stored: &MirroredTopic, configs: &Configs, now_ms: TimestampMs) -> Vec<Entry> {
+    let (current, text) = (configured_ms(configs), |ms: Option<i64>| ms.map_or("none".to_owned(), |it| it.to_string()));
+    if current == last_ms(stored) {
+        return Vec::new();
+    }
+    vec![entry(CHANGED_MS, now_ms), entry(EARLIER_MS, text(retention_ms(stored))), entry(LAST_MS, text(current))]
+}
+
+/// The entries that store up to which time the copy is complete, if that is due.
+pub(super) fn checkpoint(stored: &MirroredTopic, complete_ms: TimestampMs) -> Option<Vec<Entry>> {
+    let progress = entry(key::COMPLETE_MS, complete_ms);
+    if (0..complete_ms).contains(&stored.number(CHANGED_MS)) {
+        return Some(vec![progress, removal(EARLIER_MS), removal(CHANGED_MS)]);
+    }
+    let is_due = complete_ms - stored.number(key::COMPLETE_MS) > MIN_CHECKPOINT_MS.max(retention_ms(stored)? / 4);
+    is_due.then(|| vec![progress])
+}
+
+impl Mirrors {
+    /// Observes the paused, failed and rewinding topics, whose configs are not copied.
+    pub(super) async fn watch_tombstones(&self, source: &mut Source, view: &mut View) -> Result<()> {
+        let mut topics = [TopicState::Failed, TopicState::Rewinding].map(|state| view.topics_in(state)).concat();
+        if view.state() != ACTIVE {
+            topics.extend(view.topics_in(TopicState::Mirroring));
+        }
+        let (found, mut updates) = (configs::read(source, &names_of(&topics)).await?, Vec::new());
+        for topic in topics {
+            let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
+            updates.push(topic.update(observe(&topic.stored, configs, self.now_ms())));
+        }
+        updates.retain(|update| !update.entries.is_empty());
+        if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
+    }
+}
