@@ -36,6 +36,7 @@ pub struct Registered {
     can_write: bool,
     /// For values and for keys.
     encoders: [Encoder; 2],
+    around_wait: fn(&mut (dyn FnMut() + Send)),
 }
 
 impl Registered {
@@ -48,7 +49,7 @@ impl Registered {
     pub fn reader(client: &Client) -> Registered {
         let encoders = [(); 2].map(|()| Encoder::new(client.clone(), EncoderOptions::default()));
         let (client, decoder) = (client.clone(), Decoder::new(client.clone()));
-        Registered { client, decoder, schema: None, can_write: false, encoders }
+        Registered { client, decoder, schema: None, can_write: false, encoders, around_wait: |wait| wait() }
     }
 
     /// Sets the subject names, the choice of the schema and the Protobuf message. `is_key` follows from where the codec
@@ -62,6 +63,40 @@ impl Registered {
             Encoder::new(self.client.clone(), options)
         });
         Registered { can_write, encoders, ..self }
+    }
+
+    /// Sets a function that runs each blocking wait for the registry, for example to release an interpreter's lock.
+    #[must_use]
+    pub fn around_wait(self, around_wait: fn(&mut (dyn FnMut() + Send))) -> Registered {
+        Registered { around_wait, ..self }
+    }
+
+    /// Appends a key or a value as JSON text, in the mapping that [`formats`] describes.
+    pub fn decode_json(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
+        self.open(bytes)?.decode_json(out).map_err(CodecError::invalid)
+    }
+
+    /// Appends the encoding of JSON text. It fails if the schema cannot hold the value unchanged.
+    pub fn encode_json(&self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        let (writer, start) = (self.writer(field)?, out.len());
+        let (encoded, mut losses) = formats::data::Losses::of(|| writer.encode_json(json, out));
+        encoded.map_err(CodecError::invalid)?;
+        let Some(loss) = losses.next() else { return Ok(()) };
+        out.truncate(start);
+        Err(CodecError::invalid(format!("the schema cannot hold the value ({loss}); change the schema or the value")))
+    }
+
+    /// Blocks the thread until a request has finished.
+    fn wait<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        requests()?.spawn(async move { sender.send(request.await).is_ok() });
+        let mut response = None;
+        let slot = &mut response;
+        (self.around_wait)(&mut move || *slot = receiver.recv().ok());
+        response.unwrap_or_else(|| Err(Error::Unavailable("the request has panicked".to_owned())))
     }
 
     fn fetch_writer(&self, field: &Field) -> impl Future<Output = Result<Writer, Error>> + Send + use<> {
@@ -79,7 +114,7 @@ impl Registered {
             return Err(stop(Error::Config(problem)));
         }
         let cached = self.encoders[usize::from(field.is_key)].cached(&field.topic, self.schema.as_ref());
-        cached.map_or_else(|| wait(self.fetch_writer(field)).map_err(stop), Ok)
+        cached.map_or_else(|| self.wait(self.fetch_writer(field)).map_err(stop), Ok)
     }
 
     fn open<'a>(&self, bytes: &'a [u8]) -> Result<formats::Payload<'a>, CodecError> {
@@ -89,7 +124,7 @@ impl Registered {
                 Lookup::Missing(id) => id,
             };
             let decoder = self.decoder.clone();
-            let fetched = wait(retried(move || {
+            let fetched = self.wait(retried(move || {
                 let decoder = decoder.clone();
                 async move { decoder.fetch(id).await }
             }));
@@ -146,11 +181,4 @@ async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> 
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
-}
-
-/// Blocks the thread until a request has finished.
-fn wait<T: Send + 'static>(request: impl Future<Output = Result<T, Error>> + Send + 'static) -> Result<T, Error> {
-    let (sender, receiver) = mpsc::sync_channel(1);
-    requests()?.spawn(async move { sender.send(request.await).is_ok() });
-    receiver.recv().unwrap_or_else(|_| Err(Error::Unavailable("the request has panicked".to_owned())))
 }

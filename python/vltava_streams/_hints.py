@@ -1,0 +1,247 @@
+"""Converts between JSON values and the types in the hints of dataclasses. Nothing is coerced or rounded."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import math
+import re
+import types
+import typing
+from collections import abc
+from collections.abc import Callable
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+from uuid import UUID
+
+Format = Literal["JSON", "AVRO", "PROTOBUF"]
+Function = Callable[[Any], Any]
+
+_MISMATCH = (TypeError, ValueError, ArithmeticError)
+_FRACTION = re.compile(r"[.,](\d+)")
+_FLOAT_DIGITS = 17
+
+
+class Converter(NamedTuple):
+    """`load` takes a JSON value in which fractions are `Decimal`. `dump` returns one in which they are `float`."""
+
+    load: Function
+    dump: Function
+    fields: frozenset[str] = frozenset()
+
+
+class Converters:
+    """Builds the converters of one format. `other` returns those of the classes that a library converts."""
+
+    def __init__(self, format: Format, other: Callable[[Any], Converter | None]) -> None:
+        self._other = other
+        self._format = format
+        self._classes: dict[object, Converter] = {
+            **{cls: _checked(cls) for cls in (type(None), bool, int, str)},
+            float: Converter(self._load_float, self._dump_float),
+            Decimal: Converter(lambda it: Decimal(_expect(it, str, int, Decimal)), _text(Decimal, Decimal, str).dump),
+            UUID: _text(UUID, UUID, str),
+            date: _text(date, date.fromisoformat, date.isoformat),
+            time: _text(time, lambda text: time.fromisoformat(_microseconds(text)), time.isoformat),
+            datetime: _text(datetime, lambda text: datetime.fromisoformat(_microseconds(text)), datetime.isoformat),
+            bytes: _text(bytes, lambda text: text.encode("latin-1"), lambda data: data.decode("latin-1"))
+            if format == "AVRO"
+            else _text(bytes, lambda it: base64.b64decode(it, validate=True), lambda it: base64.b64encode(it).decode()),
+        }
+
+    def of(self, hint: Any) -> Converter:
+        cls, arguments = get_origin(hint) or hint, get_args(hint)
+        if hint is Any or hint is object or isinstance(hint, TypeVar):
+            return Converter(with_floats, lambda value: value)
+        if cls in (typing.Annotated, typing.Final):
+            return self.of(arguments[0])
+        if inner := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
+            return self.of(inner)
+        if cls in (typing.Union, types.UnionType):
+            # An integer stays an integer in `float | int`.
+            return _union(hint, [self.of(it) for it in sorted(arguments, key=lambda it: it is not int)])
+        if cls is Literal:
+            return _union(hint, [_constant(value, self.of(type(value))) for value in arguments])
+        if isinstance(cls, type) and (converter := self._classes.get(cls) or self._other(hint) or self._new(cls, hint)):
+            return converter
+        raise TypeError(f"{hint!r} has no JSON form; use a dataclass, a pydantic model, a msgspec struct or a Serde")
+
+    def _new(self, cls: Any, hint: Any) -> Converter | None:
+        arguments = get_args(hint)
+        if dataclasses.is_dataclass(cls):
+            return self._dataclass(cls)
+        if issubclass(cls, Enum):
+            return Converter(lambda value: cls(with_floats(value)), lambda member: _expect(member, cls).value)
+        if typing.is_typeddict(cls):
+            return self.of(dict)
+        if cls in (dict, abc.Mapping):
+            key, item = arguments or (str, Any)
+            return _mapping(_text(int, _integer_key, str) if key is int else self.of(key), self.of(item))
+        if cls is tuple and arguments and arguments[-1] is not ...:
+            return _tuple([self.of(it) for it in arguments])
+        if cls in (list, tuple, set, frozenset, abc.Sequence):
+            return _collection(list if cls is abc.Sequence else cls, self.of(arguments[0] if arguments else Any))
+        return None
+
+    def _dataclass(self, cls: Any) -> Converter:
+        def load(members: Any) -> Any:
+            _expect(members, dict)
+            values: dict[str, Any] = dict.fromkeys(nullable)
+            for name, converter in converters:
+                if name in members:
+                    values[name] = convert(name, converter.load, members[name])
+            assigned = [(name, values.pop(name)) for name in without_init if name in values]
+            instance = cls(**values)
+            for name, value in assigned:
+                object.__setattr__(instance, name, value)
+            return instance
+
+        def dump(instance: Any) -> Any:
+            if type(instance) is not cls:
+                raise TypeError(f"expected {cls.__name__}, found {type(instance).__name__}")
+            return {name: convert(name, converter.dump, getattr(instance, name)) for name, converter in converters}
+
+        def convert(name: str, function: Function, value: Any) -> Any:
+            try:
+                return function(value)
+            except _MISMATCH as error:
+                raise ValueError(f"{cls.__name__}.{name}: {error}") from error
+
+        hints, fields = field_hints(cls), dataclasses.fields(cls)
+        # The class may contain itself.
+        self._classes[cls] = Converter(load, dump, frozenset(field.name for field in fields))
+        converters = [(field.name, self.of(hints[field.name])) for field in fields]
+        without_init = [field.name for field in fields if not field.init]
+        required = [it.name for it in fields if it.init and it.default is it.default_factory is dataclasses.MISSING]
+        nullable = [name for name in required if _is_optional(hints[name])]
+        return self._classes[cls]
+
+    def _load_float(self, value: Any) -> float:
+        if self._format != "JSON" and str(value).partition(":")[0] in ("NaN", "Infinity", "-Infinity"):
+            return float(value.partition(":")[0])
+        return _exact_float(_expect(value, Decimal, int))
+
+    def _dump_float(self, value: Any) -> float | str:
+        number = value if isinstance(value, float) else _exact_float(_expect(value, int))
+        if math.isfinite(number):
+            return number
+        if self._format == "JSON":
+            raise ValueError("JSON has no NaN or infinity; use Avro or Protobuf")
+        return json.dumps(number)
+
+
+def field_hints(cls: type) -> dict[str, Any]:
+    try:
+        return typing.get_type_hints(cls, localns={cls.__name__: cls})
+    except NameError as error:
+        raise TypeError(f"cannot resolve the hints of {cls.__name__}: {error}; define it at module level") from None
+
+
+def _exact_float(number: Decimal | int) -> float:
+    """The float that prints as this number."""
+    result = float(number)
+    if result == number:
+        return result
+    if isinstance(number, Decimal) and number in (Decimal(repr(result)), Decimal(f"{result:.{_FLOAT_DIGITS}g}")):
+        return result
+    raise ValueError(f"a float cannot hold {number}; use Decimal")
+
+
+def with_floats(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: with_floats(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [with_floats(item) for item in value]
+    return _exact_float(value) if isinstance(value, Decimal) else value
+
+
+def _expect(value: Any, *classes: type) -> Any:
+    if type(value) in classes or (isinstance(value, classes) and not isinstance(value, bool)):
+        return value
+    raise TypeError(f"expected {' or '.join(cls.__name__ for cls in classes)}, found {type(value).__name__}")
+
+
+def _is_optional(hint: Any) -> bool:
+    return get_origin(hint) in (typing.Union, types.UnionType) and type(None) in get_args(hint)
+
+
+def _microseconds(text: str) -> str:
+    """ISO 8601 in the form that Python 3.10 parses. Later versions would drop the nanoseconds."""
+    if fraction := _FRACTION.search(text):
+        if fraction[1][6:].strip("0"):
+            raise ValueError(f"Python's times cannot hold the nanoseconds of {text}; use str")
+        text = text.replace(fraction[0], f".{fraction[1][:6]:0<6}", 1)
+    return text.replace("Z", "+00:00")
+
+
+def _integer_key(text: str) -> int:
+    if str(int(text)) != text:
+        raise ValueError(f"the key {text!r} is not a plain integer")
+    return int(text)
+
+
+def _checked(cls: type) -> Converter:
+    def check(value: Any) -> Any:
+        return value if type(value) is cls else _expect(value, cls)
+
+    return Converter(check, check)
+
+
+def _text(cls: type, parse: Function, show: Function) -> Converter:
+    return Converter(lambda text: parse(_expect(text, str)), lambda value: show(_expect(value, cls)))
+
+
+def _constant(constant: object, converter: Converter) -> Converter:
+    def check(value: Any) -> Any:
+        if value != constant:
+            raise ValueError(f"expected {constant!r}")
+        return value
+
+    return Converter(lambda value: check(converter.load(value)), lambda value: converter.dump(check(value)))
+
+
+def _union(hint: object, branches: list[Converter]) -> Converter:
+    def first(functions: list[Function], value: Any) -> Any:
+        errors = []
+        for function in functions:
+            try:
+                return function(value)
+            except _MISMATCH as error:
+                errors.append(str(error))
+        raise ValueError(f"nothing in {hint} matches: {'; '.join(errors)}")
+
+    def load(value: Any) -> Any:
+        if not isinstance(value, dict):
+            return first(loads, value)
+        # A class ignores unknown members, so the one with the most similar fields comes first.
+        similar = sorted(branches, key=lambda it: (len(value.keys() - it.fields), len(it.fields)))
+        return first([it.load for it in similar], value)
+
+    loads, dumps = [it.load for it in branches], [it.dump for it in branches]
+    return Converter(load, lambda value: first(dumps, value))
+
+
+def _mapping(keys: Converter, items: Converter) -> Converter:
+    return Converter(
+        lambda value: {keys.load(key): items.load(item) for key, item in _expect(value, dict).items()},
+        lambda value: {keys.dump(key): items.dump(item) for key, item in _expect(value, dict).items()},
+    )
+
+
+def _tuple(items: list[Converter]) -> Converter:
+    return Converter(
+        lambda value: tuple(it.load(item) for it, item in zip(items, _expect(value, list), strict=True)),
+        lambda value: [it.dump(item) for it, item in zip(items, _expect(value, tuple), strict=True)],
+    )
+
+
+def _collection(cls: type, items: Converter) -> Converter:
+    def dump(value: Any) -> Any:
+        dumped = [items.dump(item) for item in _expect(value, cls)]
+        # The order of a set differs between processes.
+        return sorted(dumped, key=repr) if cls in (set, frozenset) else dumped
+
+    return Converter(lambda value: cls(map(items.load, _expect(value, list))), dump)
