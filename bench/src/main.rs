@@ -26,6 +26,7 @@ mod meter;
 mod mirror;
 mod network;
 mod pages;
+mod python;
 mod raw;
 mod report;
 mod rows;
@@ -70,6 +71,9 @@ enum Verb {
     Store(store::Options),
     /// Measures a mirror against Apache's MirrorMaker 2.
     Mirror(mirror::Options),
+    /// Measures Streams for Python against Quix Streams and Faust.
+    #[command(disable_help_flag = true)]
+    Python(python::Options),
     /// The `vltava-client` producer of the failover benchmarks.
     #[command(hide = true)]
     Producer(own_producer::Options),
@@ -103,6 +107,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Instructions(options) => instructions::run(&options),
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
+        Verb::Python(options) => python::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
     }
