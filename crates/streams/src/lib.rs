@@ -53,6 +53,7 @@ mod binary;
 pub mod codec;
 mod data;
 mod error;
+mod host;
 mod operators;
 mod runtime;
 mod store;
@@ -69,6 +70,7 @@ pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, Store
 /// Schemas and the Schema Registry's client, for [`codec::Registered`].
 #[cfg(feature = "registry")]
 pub use formats;
+pub use host::Host;
 pub use operators::*;
 pub use store::{
     KeyValueQuery, KeyValueStore, Materialized, QueryError, SessionQuery, SessionStore, StateStore, Stores,

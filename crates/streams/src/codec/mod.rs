@@ -127,6 +127,14 @@ pub enum CodecError {
     Unavailable(BoxError),
 }
 
+/// A longer message for an error, which stays available as the source.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct Reworded {
+    message: String,
+    source: BoxError,
+}
+
 impl CodecError {
     /// Reports invalid bytes or an invalid value.
     pub fn invalid(cause: impl Into<BoxError>) -> CodecError {
@@ -135,9 +143,9 @@ impl CodecError {
 
     /// Changes the message of an error about invalid data.
     #[cold]
-    pub(crate) fn reword(self, message: impl FnOnce(BoxError) -> String) -> CodecError {
+    pub(crate) fn reword(self, message: impl FnOnce(&BoxError) -> String) -> CodecError {
         match self {
-            CodecError::Invalid(cause) => CodecError::invalid(message(cause)),
+            CodecError::Invalid(cause) => CodecError::invalid(Reworded { message: message(&cause), source: cause }),
             other => other,
         }
     }

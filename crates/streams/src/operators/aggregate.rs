@@ -1,5 +1,6 @@
 //! What all aggregations share: their inputs, the functions that change an aggregate, and the aggregation by key.
 
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use super::GroupedStream;
@@ -10,7 +11,7 @@ use crate::error::Flow;
 use crate::store::{Fold, RowWriter};
 use crate::task::Context;
 use crate::topology::NodeId;
-use crate::{Data, Materialized, Table, Topology};
+use crate::{BoxError, Data, FailureKind, Materialized, Table, Topology};
 
 /// What an aggregator does with its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,11 @@ pub enum RowAction {
     Delete,
 }
 
-/// The return type of an aggregator: `()` to always keep the row, or a [`RowAction`].
+/// The return type of an aggregator: `()` to always keep the row, a [`RowAction`], or a `Result` of one.
+///
+/// An aggregator that returns an error must leave the aggregate unchanged. The error goes to the
+/// [`ErrorHandler`](crate::ErrorHandler). It always stops the task in an aggregation of a table, and if the record is
+/// already in another window.
 #[diagnostic::on_unimplemented(
     message = "an aggregator must return `()` or `RowAction`, not `{Self}`",
     note = "an aggregator changes its first argument in place: `|total, _key, value| *total += value`"
@@ -29,6 +34,24 @@ pub enum RowAction {
 pub trait AggregateOutcome {
     /// Returns what happens to the row.
     fn action(self) -> RowAction;
+
+    /// Returns what happens to the row, or the aggregator's error.
+    fn try_action(self) -> Result<RowAction, BoxError>
+    where
+        Self: Sized,
+    {
+        Ok(self.action())
+    }
+}
+
+impl AggregateOutcome for Result<RowAction, BoxError> {
+    fn action(self) -> RowAction {
+        self.unwrap_or(RowAction::Keep)
+    }
+
+    fn try_action(self) -> Self {
+        self
+    }
 }
 
 impl AggregateOutcome for () {
@@ -47,7 +70,7 @@ impl AggregateOutcome for RowAction {
 pub(super) type Initializer<A> = Arc<dyn Fn() -> Option<Arc<A>> + Send + Sync>;
 
 /// Applies a key and a value to a row.
-pub(super) type Adder<K, V, A> = Arc<dyn Fn(&mut Option<Arc<A>>, &K, &V) + Send + Sync>;
+pub(super) type Adder<K, V, A> = Arc<dyn Fn(&mut Option<Arc<A>>, &K, &V) -> Result<(), BoxError> + Send + Sync>;
 
 pub(super) fn initializer<A>(initial: impl Fn() -> A + Send + Sync + 'static) -> Initializer<A> {
     Arc::new(move || Some(Arc::new(initial())))
@@ -62,10 +85,12 @@ pub(super) fn adder<K, V, A: Data, R: AggregateOutcome>(
     add: impl Fn(&mut A, &K, &V) -> R + Send + Sync + 'static,
 ) -> Adder<K, V, A> {
     Arc::new(move |row, key, value| {
-        if row.as_mut().is_some_and(|aggregate| add(Arc::make_mut(aggregate), key, value).action() == RowAction::Delete)
+        if let Some(aggregate) = row
+            && add(Arc::make_mut(aggregate), key, value).try_action()? == RowAction::Delete
         {
             *row = None;
         }
+        Ok(())
     })
 }
 
@@ -74,11 +99,12 @@ pub(super) fn reducer<K, V: Data, R: AggregateOutcome>(
     reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
 ) -> Adder<K, V, V> {
     Arc::new(move |row, _, value| {
-        match row.as_mut().map(|aggregate| reduce(Arc::make_mut(aggregate), value).action()) {
+        match row.as_mut().map(|aggregate| reduce(Arc::make_mut(aggregate), value).try_action()).transpose()? {
             None => *row = Some(Arc::new(value.clone())),
             Some(RowAction::Delete) => *row = None,
             Some(RowAction::Keep) => {}
         }
+        Ok(())
     })
 }
 
@@ -126,12 +152,6 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         });
         let (add, codec) = (self.add.clone(), aggregator.drops_null_values().then(|| self.stream.value.clone()));
         stream.connect(move |cx, key, value| {
-            let fold = |row: &mut Option<Arc<A>>| {
-                if row.is_none() {
-                    *row = initial();
-                }
-                add(row, key, value);
-            };
             cx.with_buffer(|cx, buffer| {
                 if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
                     return cx.drop_record();
@@ -141,8 +161,29 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     Ok(None) => return cx.drop_record(),
                     Err(error) => return cx.fail_encoding(error),
                 }
-                if aggregator.add(cx, key, buffer, &fold)? {
-                    return Ok(());
+                let (failure, was_added) = (OnceCell::new(), Cell::new(false));
+                let fold = |row: &mut Option<Arc<A>>| {
+                    if failure.get().is_some() {
+                        return false;
+                    }
+                    let is_new = row.is_none();
+                    if is_new {
+                        *row = initial();
+                    }
+                    if let Err(error) = add(row, key, value) {
+                        row.take_if(|_| is_new);
+                        failure.get_or_init(|| error);
+                        return false;
+                    }
+                    was_added.set(true);
+                    true
+                };
+                let is_in_time = aggregator.add(cx, key, buffer, &fold)?;
+                match failure.into_inner() {
+                    Some(error) if was_added.get() => return Err(cx.fatal(FailureKind::Process, error)),
+                    Some(error) => return cx.fail(FailureKind::Process, error),
+                    None if is_in_time => return Ok(()),
+                    None => {}
                 }
                 cx.drop_late_record()?;
                 late.as_ref().map_or(Ok(()), |late| late.send(cx, key, value))

@@ -23,7 +23,7 @@ use crate::error::Flow;
 use crate::store::{ByteStore, Codecs, Layout, StoreId};
 use crate::task::{Context, RecordRef, Route, Slot};
 use crate::topology::{Source, TopicId};
-use crate::{Data, FailureKind, Nullable, Table};
+use crate::{BoxError, Data, FailureKind, JoinKind, Nullable, Table};
 
 /// The number of pending subscriptions that a task remembers. Forgetting one can only repeat a result.
 const MAX_PENDING: usize = 14_000;
@@ -57,8 +57,8 @@ impl From<&str> for ForeignKeyNames {
     }
 }
 
-type ForeignKey<K, V, K2> = Box<dyn Fn(&K, &V) -> Option<K2> + Send + Sync>;
-type Joiner<V, R, O> = Box<dyn Fn(&V, Option<&R>) -> Option<O> + Send + Sync>;
+type ForeignKey<K, V, K2> = Box<dyn Fn(&K, &V) -> Result<Option<K2>, BoxError> + Send + Sync>;
+type Joiner<V, R, O> = Box<dyn Fn(&V, Option<&R>) -> Result<Option<O>, BoxError> + Send + Sync>;
 
 /// An internal topic whose records an operator reads as bytes.
 struct RawSource<F>(F);
@@ -100,7 +100,7 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         if !change.is_latest {
             return cx.drop_late_record();
         }
-        let (new, old) = (self.foreign_key_of(key, change.new)?, self.foreign_key_of(key, change.old)?);
+        let (new, old) = (self.foreign_key_of(cx, key, change.new)?, self.foreign_key_of(cx, key, change.old)?);
         let primary_key = self.left.key.to_vec(Some(key))?.unwrap_or_default();
         let hash = self.row_hash(change.new)?;
         self.set_pending(cx, &primary_key, hash.map(|hash| (hash, false)));
@@ -121,8 +121,9 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         }
     }
 
-    fn foreign_key_of(&self, key: &K, row: Option<&V>) -> Result<Option<Vec<u8>>, CodecError> {
-        self.right.key.to_vec(row.and_then(|row| (self.foreign_key)(key, row)).as_ref())
+    fn foreign_key_of(&self, cx: &Context, key: &K, row: Option<&V>) -> Flow<Option<Vec<u8>>> {
+        let foreign_key = cx.or_stop(row.map_or(Ok(None), |row| (self.foreign_key)(key, row)))?;
+        Ok(self.right.key.to_vec(foreign_key.as_ref())?)
     }
 
     fn row_hash(&self, row: Option<&V>) -> Result<Option<Hash>, CodecError> {
@@ -173,7 +174,7 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
         if left.is_some() && pending.is_some() && pending == response.hash {
             self.set_pending(cx, primary_key, None);
         } else if self.row_hash(left)? != response.hash {
-            let foreign_key = self.foreign_key_of(&key, left)?;
+            let foreign_key = self.foreign_key_of(cx, &key, left)?;
             let key_hash = foreign_key.as_deref().map(foreign_key_hash);
             // In an inner join, a subscription to an absent row may have no response. A deletion must not rely on it.
             let is_deletion = !self.is_left_join && response.value.is_none();
@@ -191,7 +192,8 @@ impl<K: Data, V: Data, K2: Data, R: Data, O: Data> LeftSide<K, V, K2, R, O> {
             }
         }
         let right = self.right.value.decode_option(primary_key, response.value)?;
-        let joined = left.and_then(|left| (self.join)(left, right.as_ref()));
+        let left = left.filter(|_| self.is_left_join || right.is_some());
+        let joined = cx.or_stop(left.map_or(Ok(None), |left| (self.join)(left, right.as_ref())))?;
         self.next.send(cx, &key, Change::latest(joined.as_ref(), None))
     }
 }
@@ -265,13 +267,13 @@ impl<K: Data, V: Data> Table<K, V> {
         foreign_key: impl Fn(&K, &V) -> G + Send + Sync + 'static,
         join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
     ) -> Table<K, O> {
-        let foreign_key = Box::new(move |key: &K, value: &V| foreign_key(key, value).non_null().cloned());
+        let foreign_key = Box::new(move |key: &K, value: &V| Ok(foreign_key(key, value).non_null().cloned()));
         self.foreign_key_join(
             other,
             names.into(),
             false,
             foreign_key,
-            Box::new(move |left, right| Some(join(left, right?))),
+            Box::new(move |left, right| Ok(right.map(|right| join(left, right)))),
         )
     }
 
@@ -283,14 +285,29 @@ impl<K: Data, V: Data> Table<K, V> {
         foreign_key: impl Fn(&K, &V) -> G + Send + Sync + 'static,
         join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
     ) -> Table<K, O> {
-        let foreign_key = Box::new(move |key: &K, value: &V| foreign_key(key, value).non_null().cloned());
+        let foreign_key = Box::new(move |key: &K, value: &V| Ok(foreign_key(key, value).non_null().cloned()));
         self.foreign_key_join(
             other,
             names.into(),
             true,
             foreign_key,
-            Box::new(move |left, right| Some(join(left, right))),
+            Box::new(move |left, right| Ok(Some(join(left, right)))),
         )
+    }
+
+    /// An inner or a left join by a foreign key. A result of `None` deletes the row, and an error stops the task.
+    pub fn try_join_by_foreign_key<K2: Data, R: Data, O: Data>(
+        &self,
+        other: &Table<K2, R>,
+        names: impl Into<ForeignKeyNames>,
+        kind: JoinKind,
+        foreign_key: impl Fn(&K, &V) -> Result<Option<K2>, BoxError> + Send + Sync + 'static,
+        join: impl Fn(&V, Option<&R>) -> Result<Option<O>, BoxError> + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        if kind == JoinKind::Outer {
+            self.topology.reject("a foreign-key join cannot be an outer join; use a left join".to_owned());
+        }
+        self.foreign_key_join(other, names.into(), kind == JoinKind::Left, Box::new(foreign_key), Box::new(join))
     }
 
     fn foreign_key_join<K2: Data, R: Data, O: Data>(

@@ -37,7 +37,7 @@ impl Topology {
             key: read.key.codec.bound(field(&read.key.field)),
             value: read.value.codec.bound(field(&read.value.field)),
         };
-        GlobalTable { view: self.read_table(NodeId::GLOBAL_TABLE, topic, &options, read, stored).view }
+        GlobalTable { view: self.read_table(NodeId::GLOBAL_TABLE, topic, &options, read, stored, None).view }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::codec::put_session_suffix;
 use crate::error::Flow;
 use crate::store::Fold;
 use crate::task::Context;
-use crate::{Data, Windowed};
+use crate::{Data, FailureKind, Windowed};
 
 pub(super) struct SessionAggregator<K, A> {
     pub state: Arc<WindowState<K, A>>,
@@ -42,8 +42,13 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
         };
         let (mut aggregate, mut replaced) = ((self.initial)(), None);
+        let merge = |value: &A| self.merge.as_ref().map_or(Ok(()), |merge| merge(&mut aggregate, key, value));
+        let merged = values.iter().try_for_each(merge);
+        if merged.is_err() || !fold(&mut aggregate) {
+            merged.or_else(|error| cx.fail(FailureKind::Process, error))?;
+            return self.state.emit_closed(cx, close_time).map(|()| true);
+        }
         for (session, value) in sessions.iter().zip(values) {
-            self.merge.iter().for_each(|merge| merge(&mut aggregate, key, &value));
             // A session of one millisecond that keeps its bounds is updated. Every other one is deleted first.
             if start == end {
                 replaced = Some(value);
@@ -51,7 +56,6 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
                 write(cx, (session.discriminator, session.time), None, Some(&value))?;
             }
         }
-        fold(&mut aggregate);
         write(cx, (start, end), aggregate.as_deref(), replaced.as_ref())?;
         self.state.emit_closed(cx, close_time)?;
         Ok(true)

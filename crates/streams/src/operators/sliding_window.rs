@@ -31,7 +31,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
         }
         let windows = cx.store(self.state.store)?.fetch(key, time - 2 * difference, time + 1)?;
         let state = &*self.state;
-        let mut step = Step { cx, state, key, fold, windows: &windows, time, difference, close_time, was_added: false };
+        let mut step = Step { cx, state, key, fold, windows: &windows, time, difference, close_time, was_added: false, has_failed: false };
         if time < difference {
             step.add_early()?
         } else {
@@ -42,6 +42,9 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
         Ok(was_added)
     }
 }
+
+/// A window's new and old aggregate.
+type Folded<A> = [Option<Arc<A>>; 2];
 
 /// The processing of one record.
 struct Step<'a, K, A> {
@@ -55,6 +58,7 @@ struct Step<'a, K, A> {
     difference: i64,
     close_time: i64,
     was_added: bool,
+    has_failed: bool,
 }
 
 impl<'a, K: Data, A: Data> Step<'a, K, A> {
@@ -89,11 +93,13 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
             self.add_to(window.time, Some(window))?;
             latest = Some(window);
         }
+        // A record that the aggregator rejects must not get a right window.
+        let folded = self.fold_into(0, first)?;
         self.copy_to_right_window(latest)?;
         if let Some(first) = first.filter(|first| first.timestamp < time) {
             self.add_right_window_of(first.timestamp)?;
         }
-        self.add_to(0, first)
+        self.write_folded(0, first, folded)
     }
 
     /// Creates the right window of the record at `previous`, if it is missing and contains the current record.
@@ -109,7 +115,7 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
     /// Creates the current record's right window from `source`, if it is missing and `source` has later records.
     fn copy_to_right_window(&mut self, source: Option<&TimedEntry>) -> Flow {
         let start = self.time + 1;
-        match source.filter(|source| source.timestamp >= start && self.find(start).is_none()) {
+        match source.filter(|source| !self.has_failed && source.timestamp >= start && self.find(start).is_none()) {
             Some(source) => {
                 let aggregate = self.state.writer.rows.value.decode_row(self.key, &source.value)?;
                 self.write(start, source.timestamp, Some(&aggregate), None)
@@ -120,13 +126,23 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
 
     /// Sets the window at `start` to the aggregate of `base` plus the record, if that window is open.
     fn add_to(&mut self, start: i64, base: Option<&TimedEntry>) -> Flow {
+        let folded = self.fold_into(start, base)?;
+        self.write_folded(start, base, folded)
+    }
+
+    fn fold_into(&mut self, start: i64, base: Option<&TimedEntry>) -> Flow<Option<Folded<A>>> {
         if start + self.difference < self.close_time {
-            return Ok(());
+            return Ok(None);
         }
         let rows = &self.state.writer.rows;
         let mut aggregate = rows.value.decode_option(self.key, base.map(|base| &base.value[..]))?.map(Arc::new);
         let old = aggregate.clone().filter(|_| rows.sends_old_values() && base.is_some_and(|base| base.time == start));
-        (self.fold)(&mut aggregate);
+        self.has_failed = !(self.fold)(&mut aggregate);
+        Ok((!self.has_failed).then_some([aggregate, old]))
+    }
+
+    fn write_folded(&mut self, start: i64, base: Option<&TimedEntry>, folded: Option<Folded<A>>) -> Flow {
+        let Some([aggregate, old]) = folded else { return Ok(()) };
         self.was_added = true;
         let timestamp = base.map_or(self.time, |base| base.timestamp.max(self.time));
         self.write(start, timestamp, aggregate.as_deref(), old.as_deref())

@@ -9,7 +9,7 @@ use crate::error::Flow;
 use crate::store::Codecs;
 use crate::task::{Context, RecordRef, Slot};
 use crate::topology::{Source, TopicId};
-use crate::{Data, FailureKind, Stream, Topology};
+use crate::{BoxError, Data, FailureKind, Stream, Topology};
 
 /// One or more topic names. A name, an array of names and a `Vec<String>` convert to it.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
         self.codecs.key.decode_into(record.key, key)?;
         self.codecs.value.decode_into(record.value, value)?;
         Ok(match (self.extractor.get(), key, value) {
-            (Some(extract), Some(key), Some(value)) => extract(key, value),
+            (Some(extract), Some(key), Some(value)) => extract(key, value).map_err(CodecError::Invalid)?,
             _ => record.timestamp,
         })
     }
@@ -125,6 +125,14 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     /// Directly after [`Topology::stream`], this is Java's timestamp extractor. It then applies to every use of that
     /// stream, and also decides the order among the task's inputs and the task's stream time.
     pub fn with_timestamps(&self, extract: impl Fn(&K, &V) -> i64 + Send + Sync + 'static) -> Stream<K, V, P> {
+        self.try_with_timestamps(move |key, value| Ok(extract(key, value)))
+    }
+
+    /// Like [`with_timestamps`](Stream::with_timestamps). An error goes to the error handler.
+    pub fn try_with_timestamps(
+        &self,
+        extract: impl Fn(&K, &V) -> Result<i64, BoxError> + Send + Sync + 'static,
+    ) -> Stream<K, V, P> {
         if let Some(extractor) = &self.extractor {
             if extractor.set(Box::new(extract)).is_err() {
                 self.topology.reject("a source has two timestamp extractors; call `with_timestamps` once".to_owned());
@@ -132,8 +140,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             return self.clone();
         }
         self.pipe(self.child_with_values("timestamps"), move |cx, key, value, next| match extract(key, value) {
-            timestamp @ 0..=MAX_TIMESTAMP => cx.at(timestamp, |cx| next.send(cx, key, value)),
-            timestamp => cx.fail(FailureKind::Process, format!("the timestamp {timestamp} is out of range").into()),
+            Ok(timestamp @ 0..=MAX_TIMESTAMP) => cx.at(timestamp, |cx| next.send(cx, key, value)),
+            Err(error) => cx.fail(FailureKind::Process, error),
+            Ok(timestamp) => cx.fail(FailureKind::Process, format!("the timestamp {timestamp} is out of range").into()),
         })
     }
 }

@@ -7,11 +7,12 @@ use crate::codec::{Codec, SharedCodec};
 use crate::error::Flow;
 use crate::task::Context;
 use crate::topology::{NodeId, Port};
-use crate::{Data, Topology};
+use crate::{BoxError, Data, Topology};
 
 type Handler<K, V> = dyn Fn(&mut Context, &K, &V) -> Flow + Send + Sync;
 pub(super) type StreamPort<K, V> = Port<Handler<K, V>>;
-pub(super) type Extractor<K, V> = Arc<OnceLock<Box<dyn Fn(&K, &V) -> i64 + Send + Sync>>>;
+pub(super) type ExtractFn<K, V> = Box<dyn Fn(&K, &V) -> Result<i64, BoxError> + Send + Sync>;
+pub(super) type Extractor<K, V> = Arc<OnceLock<ExtractFn<K, V>>>;
 
 impl<K, V> StreamPort<K, V> {
     /// Passes a record to each connected operator.

@@ -193,11 +193,19 @@ impl<K: Data, V: Data> Table<Windowed<K>, V> {
     ///
     /// [`Windows::emit_on_close`](crate::Windows::emit_on_close) does the same without a second store.
     pub fn suppress_until_window_closes(&self, store: &str) -> Table<Windowed<K>, V> {
+        self.suppress_until_window_closes_by(store, |key| key.end)
+    }
+}
+
+impl<K: Data, V: Data> Table<K, V> {
+    /// Like [`suppress_until_window_closes`](Table::suppress_until_window_closes), after
+    /// [`wrap_keys`](Table::wrap_keys).
+    pub fn suppress_until_window_closes_by(&self, store: &str, window_end: fn(&K) -> i64) -> Table<K, V> {
         if self.close_delay.is_none() {
             self.topology
                 .reject(format!("suppression buffer {store} must follow a windowed aggregation whose windows close"));
         }
         let limits = Suppress { wait: self.close_delay.unwrap_or(0), ..Suppress::until_time_limit(Duration::ZERO) };
-        self.buffer(store, limits, Some(|key| key.end))
+        self.buffer(store, limits, Some(window_end))
     }
 }

@@ -1,12 +1,13 @@
 //! Groups the rows of a table by a new key, and aggregates each group with an adder and a subtractor.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use super::Need;
 use super::aggregate::{Adder, Initializer, adder, initializer, no_initializer, reducer};
 use super::to_table::stored_table;
 use crate::codec::{Codec, CodecError, Fetch, Field, I64, SharedCodec};
-use crate::{AggregateOutcome, Data, Materialized, Nullable, Rekeyed, Stream, Table};
+use crate::{AggregateOutcome, BoxError, Data, Materialized, Nullable, Rekeyed, Stream, Table};
 
 /// A value that enters a group, one that leaves it, or both.
 #[derive(Clone)]
@@ -83,6 +84,16 @@ impl<K: Data, V: Data> Table<K, V> {
         value: impl Codec<V2>,
         select: impl Fn(&K, &V) -> (G, V2) + Send + Sync + 'static,
     ) -> GroupedTable<K2, V2> {
+        self.try_group_by(key, value, move |key, value| Ok(select(key, value)))
+    }
+
+    /// Like [`group_by`](Table::group_by). An error stops the task.
+    pub fn try_group_by<K2: Data, V2: Data, G: Nullable<K2>>(
+        &self,
+        key: impl Codec<K2>,
+        value: impl Codec<V2>,
+        select: impl Fn(&K, &V) -> Result<(G, V2), BoxError> + Send + Sync + 'static,
+    ) -> GroupedTable<K2, V2> {
         self.require(Need::OldValues, "`group_by`");
         let deltas = Stream::of(&self.topology, self.topology.add_node("table-group-by", &[self.node]));
         let grouped = GroupedTable { deltas, key: SharedCodec::new(key), value: SharedCodec::new(value) };
@@ -93,9 +104,10 @@ impl<K: Data, V: Data> Table<K, V> {
                 return cx.drop_late_record();
             }
             let select = |row: Option<&V>| {
-                row.map(|row| select(key, row)).filter(|(_, value)| !value_codec.is_null(value)).unzip()
+                let selected = cx.or_stop(row.map(|row| select(key, row)).transpose());
+                selected.map(|selected| selected.filter(|(_, value)| !value_codec.is_null(value)).unzip())
             };
-            let ((new_group, new), (old_group, mut old)) = (select(change.new), select(change.old));
+            let ((new_group, new), (old_group, mut old)) = (select(change.new)?, select(change.old)?);
             let [new_key, old_key] = [&new_group, &old_group].map(|group| group.as_ref().and_then(G::non_null));
             if let Some(old_key) = old_key
                 && key_serde.to_vec(Some(old_key))? != key_serde.to_vec(new_key)?
@@ -151,19 +163,23 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
         let (table, writer) =
             stored_table(topology, topology.add_node("table-aggregate", &[deltas.node]), &options, codecs);
         deltas.connect(move |cx, key, delta| {
-            let fold = |row: &mut Option<Arc<A>>| {
+            let apply = |row: &mut Option<Arc<A>>| -> Result<(), BoxError> {
                 if let (Some(old), true) = (&delta.old, row.is_some()) {
-                    subtract(row, key, old);
+                    subtract(row, key, old)?;
                 }
                 if let Some(new) = &delta.new {
                     *row = row.take().or_else(|| initial());
-                    add(row, key, new);
+                    add(row, key, new)?;
                 }
+                Ok(())
             };
+            let failure = Cell::new(Ok(()));
+            let fold = |row: &mut Option<Arc<A>>| apply(row).map_err(|error| failure.set(Err(error))).is_ok();
             cx.with_buffer(|cx, buffer| match writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => writer.update(cx, key_bytes, Some(key), &fold),
                 None => cx.drop_record(),
-            })
+            })?;
+            cx.or_stop(failure.into_inner())
         });
         table
     }

@@ -6,9 +6,9 @@ use super::{Change, Need, View};
 use crate::error::Flow;
 use crate::store::Row;
 use crate::task::Context;
-use crate::{Data, Table};
+use crate::{BoxError, Data, Table};
 
-type Predicate<K, V> = Box<dyn Fn(&K, &V) -> bool + Send + Sync>;
+type Predicate<K, V> = Box<dyn Fn(&K, &V) -> Result<bool, BoxError> + Send + Sync>;
 
 struct Filter<K, V> {
     parent: Arc<dyn View<K, V>>,
@@ -17,7 +17,8 @@ struct Filter<K, V> {
 
 impl<K, V> View<K, V> for Filter<K, V> {
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V>>> {
-        Ok(self.parent.get(cx, key, time)?.filter(|row| (self.keep)(key, &row.value)))
+        let Some(row) = self.parent.get(cx, key, time)? else { return Ok(None) };
+        Ok(cx.or_stop((self.keep)(key, &row.value))?.then_some(row))
     }
 
     fn require(&self, need: Need) -> bool {
@@ -32,6 +33,11 @@ impl<K, V> View<K, V> for Filter<K, V> {
 impl<K: Data, V: Data> Table<K, V> {
     /// Keeps the rows for which `keep` returns true. A row that stops matching is deleted from the result.
     pub fn filter(&self, keep: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Table<K, V> {
+        self.try_filter(move |key, value| Ok(keep(key, value)))
+    }
+
+    /// Like [`filter`](Table::filter). An error stops the task.
+    pub fn try_filter(&self, keep: impl Fn(&K, &V) -> Result<bool, BoxError> + Send + Sync + 'static) -> Table<K, V> {
         self.filter_boxed(Box::new(keep))
     }
 
@@ -48,7 +54,9 @@ impl<K: Data, V: Data> Table<K, V> {
             self.derive(self.topology.add_node("table-filter", &[self.node]), filter.clone(), self.value.clone());
         let next = table.port.clone();
         self.connect(move |cx, key, change| {
-            let [new, old] = [change.new, change.old].map(|value| value.filter(|value| (filter.keep)(key, value)));
+            let keeps = |row: Option<&V>| cx.or_stop(row.map_or(Ok(false), |row| (filter.keep)(key, row)));
+            let new = if keeps(change.new)? { change.new } else { None };
+            let old = if keeps(change.old)? { change.old } else { None };
             if skips_absent_rows && new.is_none() && old.is_none() {
                 return Ok(());
             }

@@ -8,10 +8,22 @@ use super::{Change, Need, TablePort, View};
 use crate::error::Flow;
 use crate::store::Row;
 use crate::task::Context;
-use crate::{Data, Table};
+use crate::{BoxError, Data, Table};
+
+/// Which rows without a partner a join keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinKind {
+    /// None.
+    Inner,
+    /// Those of the left side.
+    Left,
+    /// Those of both sides.
+    Outer,
+}
 
 /// Joins two rows, or returns `None` if the join has no row for them.
-type JoinFn<'a, L, R, O> = dyn Fn(Option<&L>, Option<&R>) -> Option<O> + Send + Sync + 'a;
+type JoinFn<'a, L, R, O> = dyn Fn(Option<&L>, Option<&R>) -> Result<Option<O>, BoxError> + Send + Sync + 'a;
 type Joiner<L, R, O> = Box<JoinFn<'static, L, R, O>>;
 
 struct Join<K, L, R, O> {
@@ -26,7 +38,7 @@ impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
         let (left, right) = (self.left.get(cx, key, i64::MAX)?, self.right.get(cx, key, i64::MAX)?);
         let timestamp = left.as_ref().map(|row| row.timestamp).max(right.as_ref().map(|row| row.timestamp));
         let value = (self.join)(left.as_ref().map(|row| &*row.value), right.as_ref().map(|row| &*row.value));
-        Ok(value.zip(timestamp).map(|(value, timestamp)| Row { value: Arc::new(value), timestamp }))
+        Ok(cx.or_stop(value)?.zip(timestamp).map(|(value, timestamp)| Row { value: Arc::new(value), timestamp }))
     }
 
     fn require(&self, need: Need) -> bool {
@@ -61,7 +73,8 @@ impl<K, Other, O> Side<K, Other, O> {
             return Ok(());
         }
         let other = row.as_ref().map(|row| &*row.value);
-        let (new, old) = (join(change.new, other), sends_old_values.then(|| join(change.old, other)).flatten());
+        let new = cx.or_stop(join(change.new, other))?;
+        let old = if sends_old_values { cx.or_stop(join(change.old, other))? } else { None };
         let timestamp = cx.timestamp().max(row.as_ref().map_or(-1, |row| row.timestamp));
         cx.at(timestamp, |cx| self.next.send(cx, key, Change::latest(new.as_ref(), old.as_ref())))
     }
@@ -74,7 +87,7 @@ impl<K: Data, V: Data> Table<K, V> {
         other: &Table<K, R>,
         join: impl Fn(&V, &R) -> O + Send + Sync + 'static,
     ) -> Table<K, O> {
-        self.join_tables(other, [false, false], Box::new(move |left, right| Some(join(left?, right?))))
+        self.try_join(other, JoinKind::Inner, move |left, right| Ok(left.zip(right).map(|(a, b)| join(a, b))))
     }
 
     /// Has a row for each key of this table.
@@ -83,7 +96,7 @@ impl<K: Data, V: Data> Table<K, V> {
         other: &Table<K, R>,
         join: impl Fn(&V, Option<&R>) -> O + Send + Sync + 'static,
     ) -> Table<K, O> {
-        self.join_tables(other, [true, false], Box::new(move |left, right| Some(join(left?, right))))
+        self.try_join(other, JoinKind::Left, move |left, right| Ok(left.map(|left| join(left, right))))
     }
 
     /// Has a row for each key of either table.
@@ -92,9 +105,22 @@ impl<K: Data, V: Data> Table<K, V> {
         other: &Table<K, R>,
         join: impl Fn(Option<&V>, Option<&R>) -> O + Send + Sync + 'static,
     ) -> Table<K, O> {
-        let join =
-            move |left: Option<&V>, right: Option<&R>| (left.is_some() || right.is_some()).then(|| join(left, right));
-        self.join_tables(other, [true, true], Box::new(join))
+        self.try_join(other, JoinKind::Outer, move |left, right| Ok(Some(join(left, right))))
+    }
+
+    /// Any of the three joins. A result of `None` deletes the row, and an error stops the task.
+    pub fn try_join<R: Data, O: Data>(
+        &self,
+        other: &Table<K, R>,
+        kind: JoinKind,
+        join: impl Fn(Option<&V>, Option<&R>) -> Result<Option<O>, BoxError> + Send + Sync + 'static,
+    ) -> Table<K, O> {
+        let is_outer = [kind != JoinKind::Inner, kind == JoinKind::Outer];
+        let join = move |left: Option<&V>, right: Option<&R>| match (left, right, is_outer) {
+            (Some(_), Some(_), _) | (Some(_), _, [true, _]) | (_, Some(_), [_, true]) => join(left, right),
+            _ => Ok(None),
+        };
+        self.join_tables(other, is_outer, Box::new(join))
     }
 
     fn join_tables<R: Data, O: Data>(

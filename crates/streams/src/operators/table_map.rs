@@ -6,9 +6,9 @@ use super::{Change, Need, View};
 use crate::error::Flow;
 use crate::store::Row;
 use crate::task::Context;
-use crate::{Data, Table};
+use crate::{BoxError, Data, Table};
 
-type Mapper<K, V, V2> = Box<dyn Fn(&K, &V) -> V2 + Send + Sync>;
+type Mapper<K, V, V2> = Box<dyn Fn(&K, &V) -> Result<Option<V2>, BoxError> + Send + Sync>;
 
 struct Mapped<K, V, V2> {
     parent: Arc<dyn View<K, V>>,
@@ -17,8 +17,9 @@ struct Mapped<K, V, V2> {
 
 impl<K, V, V2> View<K, V2> for Mapped<K, V, V2> {
     fn get(&self, cx: &mut Context, key: &K, time: i64) -> Flow<Option<Row<V2>>> {
-        let row = self.parent.get(cx, key, time)?;
-        Ok(row.map(|row| Row { value: Arc::new((self.map)(key, &row.value)), timestamp: row.timestamp }))
+        let Some(row) = self.parent.get(cx, key, time)? else { return Ok(None) };
+        let value = cx.or_stop((self.map)(key, &row.value))?;
+        Ok(value.map(|value| Row { value: Arc::new(value), timestamp: row.timestamp }))
     }
 
     fn require(&self, need: Need) -> bool {
@@ -33,11 +34,19 @@ impl<K, V, V2> View<K, V2> for Mapped<K, V, V2> {
 impl<K: Data, V: Data> Table<K, V> {
     /// Replaces each value. `map` must be deterministic, because it also runs for look-ups and for old values.
     pub fn map_values<V2: Data>(&self, map: impl Fn(&V) -> V2 + Send + Sync + 'static) -> Table<K, V2> {
-        self.map_boxed(Box::new(move |_, value| map(value)))
+        self.map_boxed(Box::new(move |_, value| Ok(Some(map(value)))))
     }
 
     /// Replaces each value with one that also depends on the key.
     pub fn map_values_with_key<V2: Data>(&self, map: impl Fn(&K, &V) -> V2 + Send + Sync + 'static) -> Table<K, V2> {
+        self.try_filter_map(move |key, value| Ok(Some(map(key, value))))
+    }
+
+    /// Like [`map_values_with_key`](Table::map_values_with_key). `None` deletes the row, and an error stops the task.
+    pub fn try_filter_map<V2: Data>(
+        &self,
+        map: impl Fn(&K, &V) -> Result<Option<V2>, BoxError> + Send + Sync + 'static,
+    ) -> Table<K, V2> {
         self.map_boxed(Box::new(map))
     }
 
@@ -46,7 +55,8 @@ impl<K: Data, V: Data> Table<K, V> {
         let table = self.derive(self.topology.add_node("table-map-values", &[self.node]), mapped.clone(), None);
         let next = table.port.clone();
         self.connect(move |cx, key, change| {
-            let [new, old] = [change.new, change.old].map(|value| value.map(|value| (mapped.map)(key, value)));
+            let map = |row: Option<&V>| cx.or_stop(row.map_or(Ok(None), |row| (mapped.map)(key, row)));
+            let (new, old) = (map(change.new)?, map(change.old)?);
             next.send(cx, key, Change { new: new.as_ref(), old: old.as_ref(), is_latest: change.is_latest })
         });
         table

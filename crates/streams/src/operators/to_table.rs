@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::expire;
 use super::source::Decoded;
-use super::stream::Partitioning;
+use super::stream::{ExtractFn, Partitioning};
 use crate::codec::{Codec, CodecError, Opt, SharedCodec};
 use crate::error::Flow;
 use crate::store::{Codecs, RowWriter, Rows};
 use crate::task::{Context, RecordRef};
 use crate::topology::{NodeId, Port, Source};
-use crate::{Data, Materialized, Nullable, Stream, Table, Topology};
+use crate::{BoxError, Data, Materialized, Nullable, Stream, Table, Topology};
 
 /// Adds a key-value store to `node`. Returns the table and the writer of its rows.
 pub(super) fn stored_table<K: Data, V: Data>(
@@ -33,6 +33,7 @@ pub(super) fn stored_table<K: Data, V: Data>(
 struct TableSource<K, V> {
     codecs: Codecs<K, V>,
     decoded: Decoded<K, V>,
+    extract: Option<ExtractFn<K, V>>,
     writer: Arc<RowWriter<K, V>>,
 }
 
@@ -43,6 +44,9 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
             self.codecs.key.decode_into(record.key, key)?;
             if record.value.is_some() {
                 self.codecs.value.decode_into(record.value, value)?;
+                if let (Some(extract), Some(key), Some(value)) = (&self.extract, key, value) {
+                    return extract(key, value).map_err(CodecError::Invalid);
+                }
             }
         }
         Ok(record.timestamp)
@@ -74,7 +78,22 @@ impl Topology {
     ) -> Table<K, V> {
         let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
         let stored = self.store_codecs(&options.name, key.clone(), value.clone());
-        self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored)
+        self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, None)
+    }
+
+    /// Like [`table`](Topology::table), with the timestamps that `extract` returns. A tombstone keeps its own
+    /// timestamp. An error goes to the error handler.
+    pub fn table_with_timestamps<K: Data, V: Data>(
+        &self,
+        topic: &str,
+        store: impl Into<Materialized>,
+        key: impl Codec<K>,
+        value: impl Codec<V>,
+        extract: impl Fn(&K, &V) -> Result<i64, BoxError> + Send + Sync + 'static,
+    ) -> Table<K, V> {
+        let (options, key, value) = (store.into(), SharedCodec::new(key), SharedCodec::new(value));
+        let stored = self.store_codecs(&options.name, key.clone(), value.clone());
+        self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, Some(Box::new(extract)))
     }
 
     pub(super) fn read_table<K: Data, V: Data>(
@@ -84,10 +103,11 @@ impl Topology {
         options: &Materialized,
         read: Codecs<K, V>,
         stored: Codecs<K, V>,
+        extract: Option<ExtractFn<K, V>>,
     ) -> Table<K, V> {
         let node = self.add_node(kind, &[]);
         let (table, writer) = stored_table(self, node, options, stored);
-        let source = TableSource { codecs: read, decoded: self.slot(), writer };
+        let source = TableSource { codecs: read, decoded: self.slot(), extract, writer };
         self.add_source(node, self.external_topic(topic), Arc::new(source));
         table
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_client::{ClientConfig, ConfigError, ConsumerConfig, KeyWarning, ProducerConfig};
 
-use crate::ErrorHandler;
+use crate::{ErrorHandler, Host};
 
 /// The clients' defaults where they differ from those of a plain client.
 pub(super) const CONSUMER_DEFAULTS: [(&str, &str); 4] = [
@@ -106,6 +107,7 @@ pub struct StreamsConfig {
     pub(super) warnings: Vec<KeyWarning>,
     /// `application.id`, which must be the topology's.
     pub(super) application_id: Option<String>,
+    pub(super) host: Option<Arc<dyn Host>>,
 }
 
 impl StreamsConfig {
@@ -138,6 +140,7 @@ impl StreamsConfig {
             lost_state: LostState::Stop,
             warnings: Vec::new(),
             application_id: None,
+            host: None,
         }
     }
 
@@ -179,6 +182,11 @@ impl StreamsConfig {
     /// Sets the handler of records that fail.
     pub fn error_handler(self, error_handler: ErrorHandler) -> StreamsConfig {
         StreamsConfig { error_handler, ..self }
+    }
+
+    /// Sets the hooks of an interpreter that runs the operators.
+    pub fn host(self, host: impl Host) -> StreamsConfig {
+        StreamsConfig { host: Some(Arc::new(host)), ..self }
     }
 
     pub(super) fn is_exactly_once(&self) -> bool {

@@ -23,7 +23,7 @@ use crate::codec::CodecError;
 use crate::store::Disk;
 use crate::task::{OutputLimits, TopicMark};
 use crate::topology::{Plan, TopicKind};
-use crate::{Stores, TaskError, Topology};
+use crate::{Host, Stores, TaskError, Topology};
 
 /// How long the threads may take to commit and leave.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -99,7 +99,7 @@ impl Instance {
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, Clock::system());
         instance.warn_of_keys();
         let supervised = instance.clone();
-        spawn("streams-main", move || {
+        spawn(None, "streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
             supervised.finish(error);
         })?;
@@ -184,8 +184,12 @@ impl Instance {
     }
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StreamsError> {
-    runtime::spawn_thread(name, work).map_err(|error| StreamsError::System(format!("cannot start a thread: {error}")))
+fn spawn(host: Option<&dyn Host>, name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StreamsError> {
+    let thread = match host {
+        Some(host) => host.spawn(name, Box::new(work)),
+        None => runtime::spawn_thread(name, work),
+    };
+    thread.map_err(|error| StreamsError::System(format!("cannot start a thread: {error}")))
 }
 
 /// Tasks catch the panics of user code. This catches all others, so that the instance does not hang.
@@ -325,7 +329,7 @@ impl Supervisor<'_> {
         let (instance, mut stop, io) =
             (self.instance.clone(), self.stop.subscribe(), tokio::runtime::Handle::current());
         let signal = stop.clone();
-        self.threads.push(spawn(&format!("streams-{}", thread + 1), move || {
+        self.threads.push(spawn(self.instance.config.host.as_deref(), &format!("streams-{}", thread + 1), move || {
             let work = async {
                 tokio::select! {
                     biased;

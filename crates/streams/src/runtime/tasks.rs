@@ -250,6 +250,7 @@ impl Tasks {
             max_idle_ms,
             error_handler: config.error_handler.clone(),
             limits: Some(limits.clone()),
+            host: config.host.clone(),
         };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {

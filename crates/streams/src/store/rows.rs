@@ -16,8 +16,9 @@ use crate::operators::{Change, Need, TablePort, View};
 use crate::task::{Context, Slot};
 use crate::topology::{Hook, NodeId, Topology};
 
-/// Applies one record to an aggregate. `None` is an absent row, before and after.
-pub(crate) type Fold<'a, V> = &'a dyn Fn(&mut Option<Arc<V>>);
+/// Applies one record to an aggregate. `None` is an absent row, before and after. Returns false if the aggregator has
+/// failed, and the row is unchanged.
+pub(crate) type Fold<'a, V> = &'a dyn Fn(&mut Option<Arc<V>>) -> bool;
 
 pub(crate) struct Rows<K, V> {
     pub store: StoreId,
@@ -154,21 +155,25 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             let timestamp = cx.timestamp().max(row.as_ref().map_or(-1, |row| row.timestamp));
             let mut new = row.map(|row| row.value);
             let old = new.as_ref().filter(|_| rows.sends_old_values()).cloned();
-            fold(&mut new);
+            if !fold(&mut new) {
+                return Ok(());
+            }
             return cx.at(timestamp, |cx| self.write(cx, key, decoded_key, new.as_deref(), old.as_deref()));
         }
         let position = rows.load(cx, key)?;
         let emits_now = self.port.is_some() && rows.emits_every_update.load(Relaxed);
         let (cache, record) = cx.state_and_record(rows.cache);
         let entry = &mut cache.entries[position];
-        if entry.pending_updates == 0 {
-            cache.dirty.push(position);
-        }
         if (entry.pending_updates == 0 || emits_now) && rows.sends_old_values() {
             entry.old.clone_from(&entry.value);
         }
         let timestamp = record.timestamp.max(if entry.value.is_some() { entry.record.timestamp } else { -1 });
-        fold(&mut entry.value);
+        if !fold(&mut entry.value) {
+            return Ok(());
+        }
+        if entry.pending_updates == 0 {
+            cache.dirty.push(position);
+        }
         // The store would not keep an aggregate that is written as null, so the cache must not either.
         entry.value.take_if(|value| rows.value.codec.is_null(value));
         entry.record.copy_from(record, timestamp);

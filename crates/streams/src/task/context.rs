@@ -289,11 +289,21 @@ impl Context {
     /// One record can have any number of results, for example when it closes a window of every key.
     #[inline]
     fn limit_output(&mut self) {
-        if self.output.bytes() >= OVERFLOW_BYTES
-            && let Some(overflow) = &self.overflow
-        {
+        if self.output.bytes() >= OVERFLOW_BYTES {
+            self.produce_output();
+        }
+    }
+
+    #[cold]
+    fn produce_output(&mut self) {
+        let (Some(overflow), host) = (self.overflow.clone(), self.config.host.clone()) else { return };
+        let mut produce = move || {
             overflow(self);
             self.output.clear();
+        };
+        match host {
+            Some(host) => host.wait(&mut produce),
+            None => produce(),
         }
     }
 
@@ -354,6 +364,12 @@ impl Context {
     /// Returns an error of the current record that the error handler cannot skip.
     pub fn fatal(&self, kind: FailureKind, error: BoxError) -> TaskError {
         TaskError::Record(Box::new(self.failure(kind, error)))
+    }
+
+    /// Stops the task if a function of a table has failed. Skipping a change would leave later tables inconsistent.
+    #[inline]
+    pub fn or_stop<T>(&self, returned: Result<T, BoxError>) -> Flow<T> {
+        returned.map_err(|error| self.fatal(FailureKind::Process, error))
     }
 
     fn failure(&self, kind: FailureKind, error: BoxError) -> Failure {

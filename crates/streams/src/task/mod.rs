@@ -64,7 +64,7 @@ use crate::data::MAX_TIMESTAMP;
 use crate::error::Flow;
 use crate::store::{Backend, BackendProvider, ByteStore, StoreId, StoreInfo};
 use crate::topology::{Hook, Plan, Subtopology, TopicId};
-use crate::{ErrorHandler, FailureKind, TaskError};
+use crate::{ErrorHandler, FailureKind, Host, TaskError};
 
 /// [`Task::process`] returns when the output holds this many bytes.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
@@ -77,6 +77,7 @@ pub(crate) struct TaskConfig {
     pub max_idle_ms: i64,
     pub error_handler: ErrorHandler,
     pub limits: Option<Arc<OutputLimits>>,
+    pub host: Option<Arc<dyn Host>>,
 }
 
 /// Record counts since the task was created.
@@ -209,7 +210,7 @@ impl Task {
     /// calls in `process` and `prepare_commit`, so those must run in the context of the runtime that the calls use.
     pub fn start(&mut self, now: i64, waker: Waker) -> Flow {
         self.cx.waker = waker;
-        self.guarded(now, |task| task.run(Hook::Start))
+        self.in_host(now, |task| task.run(Hook::Start))
     }
 
     /// Copies a fetched record into an input's buffer. Encode its headers with [`Headers::append`].
@@ -237,7 +238,7 @@ impl Task {
 
     /// Processes up to `max_records` records in timestamp order, and runs the timers that are due at `now`.
     pub fn process(&mut self, now: i64, max_records: usize) -> Flow<Pause> {
-        self.guarded(now, |task| {
+        self.in_host(now, |task| {
             task.poll_calls()?;
             let pause = task.process_records(max_records)?;
             task.cx.has_lag = task.inputs.iter().any(Input::has_lag);
@@ -301,6 +302,14 @@ impl Task {
         Ok(())
     }
 
+    /// Like [`Task::guarded`], inside the [`Host`] if there is one.
+    fn in_host<T>(&mut self, now: i64, run: impl Fn(&mut Task) -> Flow<T>) -> Flow<T> {
+        let Some(host) = self.cx.config.host.clone() else { return self.guarded(now, &run) };
+        let mut result = Err(TaskError::Stopped);
+        host.process(&mut || result = self.guarded(now, &run));
+        result
+    }
+
     /// Runs operators. An error or a panic stops the task for good, because its state may be half updated.
     fn guarded<T>(&mut self, now: i64, run: impl FnOnce(&mut Task) -> Flow<T>) -> Flow<T> {
         if self.has_failed {
@@ -349,7 +358,7 @@ impl Task {
     /// Returns `None` while asynchronous calls are pending. Committing an earlier offset instead would not do, because
     /// the stores already contain the effects of the later records.
     pub fn prepare_commit(&mut self, now: i64) -> Flow<Option<Vec<InputOffset>>> {
-        self.guarded(now, |task| {
+        self.in_host(now, |task| {
             loop {
                 task.flush()?;
                 task.poll_calls()?;

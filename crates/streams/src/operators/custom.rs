@@ -1,0 +1,48 @@
+//! A stateless operator that can fail, from which a binding for another language builds its own.
+
+use super::stream::{Partitioning, Rekeyed, StreamPort};
+use crate::error::Flow;
+use crate::task::Context;
+use crate::{BoxError, Data, FailureKind, Stream};
+
+/// Receives the records of [`Stream::operator`].
+pub struct Downstream<'a, K, V> {
+    cx: &'a mut Context,
+    next: &'a StreamPort<K, V>,
+    result: Flow,
+}
+
+impl<K, V> Downstream<'_, K, V> {
+    /// Emits a record.
+    #[inline]
+    pub fn forward(&mut self, key: &K, value: &V) {
+        if self.result.is_ok() {
+            self.result = self.next.send(self.cx, key, value);
+        }
+    }
+
+    /// Counts and logs the input record as dropped for its null key or value.
+    pub fn drop_null(&mut self) {
+        if self.result.is_ok() {
+            self.result = self.cx.drop_record();
+        }
+    }
+}
+
+impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
+    /// Replaces each record with those that `run` forwards. An error goes to the [`ErrorHandler`](crate::ErrorHandler).
+    /// The topology's description shows the operator only if it has a `name`.
+    pub fn operator<K2: Data, V2: Data>(
+        &self,
+        name: Option<&'static str>,
+        run: impl Fn(&K, &V, &mut Downstream<'_, K2, V2>) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) -> Stream<K2, V2, Rekeyed> {
+        let output = name.map_or_else(|| Stream::of(&self.topology, self.node), |name| self.child(name));
+        self.pipe(output, move |cx, key, value, next| {
+            let mut downstream = Downstream { cx, next, result: Ok(()) };
+            let returned = run(key, value, &mut downstream);
+            downstream.result?;
+            returned.or_else(|error| cx.fail(FailureKind::Process, error))
+        })
+    }
+}
