@@ -52,6 +52,9 @@ pub struct Options {
     /// Divides all sizes and times by this number; not for publication.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
     shrink: u64,
+    /// The records in one Produce request of the lag benchmark. With 1, the source alone can saturate a small machine.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
+    lag_batch: u64,
     /// Where the brokers keep their data.
     #[arg(long, default_value = "target/bench")]
     data: PathBuf,
@@ -88,9 +91,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     row("Lag p50 at 5,000 records/s, ms", ours.1.p50_us / 1e3, theirs.1.p50_us / 1e3, "");
     row("Lag p99 at 5,000 records/s, ms", ours.1.p99_us / 1e3, theirs.1.p99_us / 1e3, "5x");
     println!("| `promote` of 1,000 idle partitions, s | {} | | | 5 |", number(run.promote().within("promote")?));
+    let batch = options.lag_batch;
     let [median, tail] = [direct.p50_us, direct.p99_us].map(|us| number(us / 1e3));
     println!(
-        "\nThe lag runs from the producer to a consumer of the target. A consumer of the source has {median} ms and {tail} ms."
+        "\nThe lag runs from a producer with {batch} records in each request to a consumer of the target. \
+         A consumer of the source has {median} ms and {tail} ms."
     );
     Ok(())
 }
@@ -140,7 +145,14 @@ impl Run<'_> {
         topics::await_leaders(&mut target.connect()?, topic, 1)?;
         SECONDS.into_iter().try_fold(Latency::default(), |_, seconds| {
             let total = seconds * RECORDS_PER_SECOND / self.options.shrink;
-            latency::between(&mut self.source.connect()?, &mut target.connect()?, topic, RECORDS_PER_SECOND, total)
+            latency::between(
+                &mut self.source.connect()?,
+                &mut target.connect()?,
+                topic,
+                RECORDS_PER_SECOND,
+                self.options.lag_batch,
+                total,
+            )
         })
     }
 

@@ -15,7 +15,7 @@ use crate::failure::{Failure, Within};
 use crate::leg::{Latency, Leg, Measurement};
 use crate::raw::connection::Connection;
 use crate::raw::fetch::FetchFrame;
-use crate::raw::produce::{ProduceFrames, batch};
+use crate::raw::produce::{ProduceFrames, batch, batch_of};
 use crate::servers::{Program, Server};
 use crate::verify;
 use crate::{floors, machine, pages};
@@ -110,6 +110,7 @@ fn run_while(
         let total = records(leg, records_per_second);
         let meter = leg.meter()?;
         let schedule = Schedule {
+            batch_records: 1,
             begin: Instant::now() + HEAD_START,
             period: Duration::from_nanos(1_000_000_000 / records_per_second),
             total,
@@ -143,12 +144,14 @@ pub fn between(
     consumer: &mut Connection,
     topic: &str,
     records_per_second: u64,
-    total: u64,
+    batch_records: u64,
+    records: u64,
 ) -> Result<Latency, Failure> {
-    let mut frames = ProduceFrames::new(topic, 1, &batch(100, 0, now_ms())?, 1)?;
+    let mut frames = ProduceFrames::new(topic, 1, &batch_of(batch_records as usize, 100, now_ms())?, 1)?;
     let first_offset = FetchFrame::new(topic, 0, 1)?.ask(consumer, 0)?.high_watermark as u64;
-    let period = Duration::from_nanos(1_000_000_000 / records_per_second);
-    let schedule = Schedule { begin: Instant::now() + HEAD_START, period, total, first_offset };
+    let (period, total) =
+        (Duration::from_nanos(batch_records * 1_000_000_000 / records_per_second), records / batch_records);
+    let schedule = Schedule { begin: Instant::now() + HEAD_START, period, total, first_offset, batch_records };
     thread::scope(|scope| {
         let reader = scope.spawn(|| receive(consumer, topic, &schedule, &|| true));
         send(producer, &mut frames, &schedule).within("the producer")?;
@@ -171,6 +174,8 @@ struct Schedule {
     period: Duration,
     total: u64,
     first_offset: u64,
+    /// This many records are sent together, and count as one when the last has arrived.
+    batch_records: u64,
 }
 
 impl Schedule {
@@ -233,12 +238,13 @@ fn receive(
     let mut histogram = histogram()?;
     let mut fetch = FetchFrame::new(topic, 0, FETCH_BYTES)?;
     let deadline = schedule.moment(schedule.total) + PATIENCE;
-    let mut next = 0;
+    let (mut next, mut offset) = (0, schedule.first_offset);
     while next < schedule.total {
-        let fetched = fetch.ask(connection, (schedule.first_offset + next) as i64)?;
+        let fetched = fetch.ask(connection, offset as i64)?;
         let now = Instant::now();
         for batch in fetched.batches() {
-            let behind = (batch?.next_offset() as u64).saturating_sub(schedule.first_offset);
+            offset = offset.max(batch?.next_offset() as u64);
+            let behind = (offset - schedule.first_offset) / schedule.batch_records;
             for number in (next..behind.min(schedule.total)).filter(|_| counts()) {
                 let latency = now.saturating_duration_since(schedule.moment(number));
                 histogram.saturating_record(latency.as_nanos() as u64);
@@ -268,7 +274,8 @@ mod tests {
     #[test]
     fn schedule_says_what_is_due() {
         let begin = Instant::now();
-        let schedule = Schedule { begin, period: Duration::from_micros(500), total: 4, first_offset: 0 };
+        let schedule =
+            Schedule { begin, period: Duration::from_micros(500), total: 4, first_offset: 0, batch_records: 1 };
         assert_eq!(schedule.due(begin), 1);
         assert_eq!(schedule.due(begin + Duration::from_micros(499)), 1);
         assert_eq!(schedule.due(schedule.moment(2)), 3);
@@ -283,6 +290,7 @@ mod tests {
             period: Duration::from_micros(500),
             total: 4,
             first_offset: 0,
+            batch_records: 1,
         };
         assert_eq!(schedule.due(now), 0);
     }
