@@ -4,6 +4,8 @@ use connect_api::{Config, ConfigError};
 
 /// The class and the short name of the S3 sink.
 pub(crate) const S3_SINK_NAMES: &[&str] = &["io.confluent.connect.s3.S3SinkConnector", "s3-sink"];
+pub(crate) const MONGO_SINK_NAMES: &[&str] = &["com.mongodb.kafka.connect.MongoSinkConnector", "mongodb-sink"];
+pub(crate) const MONGO_SOURCE_NAMES: &[&str] = &["com.mongodb.kafka.connect.MongoSourceConnector", "mongodb-source"];
 
 /// A connector that this build lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +19,11 @@ pub struct LeftOut {
 
 /// The connectors that this build lacks.
 pub fn left_out() -> Vec<LeftOut> {
-    let optional = [(cfg!(feature = "s3"), LeftOut { names: S3_SINK_NAMES, feature: "s3" })];
+    let optional = [
+        (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SINK_NAMES, feature: "mongodb" }),
+        (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SOURCE_NAMES, feature: "mongodb" }),
+        (cfg!(feature = "s3"), LeftOut { names: S3_SINK_NAMES, feature: "s3" }),
+    ];
     optional.into_iter().filter(|(is_built, _)| !is_built).map(|(_, connector)| connector).collect()
 }
 

@@ -7,6 +7,8 @@ mod hex;
 mod http;
 mod incremental;
 mod mirror;
+#[cfg(feature = "mongodb")]
+mod mongo;
 mod mqtt;
 mod net;
 mod postgres;
@@ -32,6 +34,10 @@ pub fn all() -> Vec<Arc<dyn Connector>> {
         Arc::new(mirror::MirrorCheckpoint),
         Arc::new(mirror::MirrorHeartbeat),
         Arc::new(mirror::MirrorSource),
+        #[cfg(feature = "mongodb")]
+        Arc::new(mongo::MongoSink),
+        #[cfg(feature = "mongodb")]
+        Arc::new(mongo::MongoSource),
         Arc::new(mqtt::MqttSource),
         Arc::new(postgres::PostgresConnector),
         #[cfg(feature = "s3")]

@@ -21,4 +21,6 @@ fi
 # A connector's config provider could read these copies of the password.
 rm /run/vltava/client.properties
 unset SASL_PASSWORD
+# The root file system is read-only.
+export TMPDIR=${TMPDIR:-/run/vltava}
 exec vltava "$1" serve /run/vltava/service.properties

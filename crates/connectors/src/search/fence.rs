@@ -88,7 +88,9 @@ impl Fences {
 /// For an index without an alias: warns about a short `index.gc_deletes`, and fails once a request may be late.
 async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
-    let is_long = |it: &serde_json::Value| it["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS);
+    let is_long = |it: &serde_json::Value| {
+        it["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS)
+    };
     if response.body.as_object().is_some_and(|indices| !indices.is_empty() && indices.values().all(is_long)) {
         return Ok(());
     }

@@ -99,7 +99,13 @@ impl Server {
         let builder =
             http_client::Builder::new(tls).proxy(proxy(config)?).connect_timeout(connect).timeout(connect + read);
         let client = builder.build().map_err(|error| ConfigError::new(URL, error))?;
-        Ok(Server { config: config.clone(), client, urls, next_url: AtomicUsize::new(0), in_doubt: AtomicUsize::new(0) })
+        Ok(Server {
+            config: config.clone(),
+            client,
+            urls,
+            next_url: AtomicUsize::new(0),
+            in_doubt: AtomicUsize::new(0),
+        })
     }
 
     /// The number of bulk requests so far that got no result. The server may yet execute them.
@@ -131,7 +137,8 @@ impl Server {
         }
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
         loop {
-            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, parameter));
+            let mut request =
+                self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, parameter));
             if let Some(user) = self.config.get("connection.username") {
                 request = request.basic_auth(user, self.config.get("connection.password"));
             }

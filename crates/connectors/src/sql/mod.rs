@@ -9,7 +9,7 @@ mod limit;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod postgres;
-mod sink;
+pub(crate) mod sink;
 mod source;
 #[cfg(feature = "sqlite")]
 mod sqlite;

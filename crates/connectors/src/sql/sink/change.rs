@@ -237,14 +237,14 @@ fn for_topic<'a>(entries: &'a [String], topic: &'a str) -> impl Iterator<Item = 
 }
 
 /// Recognizes the placeholder of a TOAST value that an update did not change.
-pub(super) struct Unavailable {
+pub(crate) struct Unavailable {
     text: String,
     /// Its other forms as a string: base64, hex, the JSON of an hstore, and the name-based UUID in an array of UUIDs.
     variants: [String; 4],
 }
 
 impl Unavailable {
-    pub(super) fn new(text: &str) -> Unavailable {
+    pub(crate) fn new(text: &str) -> Unavailable {
         let mut hash: [u8; 16] = Md5::digest(text).into();
         (hash[6], hash[8]) = (hash[6] & 0x0f | 0x30, hash[8] & 0x3f | 0x80);
         let hex = format!("{:032x}", u128::from_be_bytes(hash));
@@ -256,7 +256,7 @@ impl Unavailable {
         }
     }
 
-    fn matches(&self, value: &Value) -> bool {
+    pub(crate) fn matches(&self, value: &Value) -> bool {
         match value {
             _ if self.text.is_empty() => false,
             Value::String(text) => **text == self.text || self.variants.iter().any(|variant| **text == *variant),

@@ -4,7 +4,7 @@
 //! parameters for the columns' types. [`task`] runs the [`statement`]s of a batch in one transaction, or
 //! in several if it has [`moves`].
 
-mod change;
+pub(crate) mod change;
 mod config;
 mod convert;
 mod literals;

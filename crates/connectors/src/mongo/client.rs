@@ -1,0 +1,219 @@
+//! The connection to MongoDB. Everything is sent as a raw command, which instantiates little of the driver.
+
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine;
+use connect_api::{Config, ConfigError, ConnectorContext, Error, ErrorKind, Key, KeyType, Result};
+use futures_util::future::BoxFuture;
+use mongodb::bson::{Document, RawDocumentBuf, doc};
+use mongodb::error::ErrorKind as Cause;
+use mongodb::options::{
+    AuthMechanism, ClientOptions, RunCursorCommandOptions, ServerAddress, ServerApi, ServerApiVersion, Tls, TlsOptions,
+};
+use mongodb::raw_batch_cursor::RawBatchCursor;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::{flag, text};
+use crate::net::{self, ConfiguredFile, TlsFiles};
+
+pub(super) const URI: &str = "connection.uri";
+const TRUST_STORE: &str = "connection.ssl.truststore";
+const KEY_STORE: &str = "connection.ssl.keystore";
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Options of the Java driver that only tune it.
+const IGNORED_OPTIONS: [&str; 7] = [
+    "sockettimeoutms",
+    "maxlifetimems",
+    "waitqueuemultiple",
+    "streamtype",
+    "safe",
+    "compressors",
+    "zlibcompressionlevel",
+];
+/// The codes of elections, shutdowns, timeouts, lost cursors and moved chunks.
+const TRANSIENT_CODES: [i32; 27] = [
+    6, 7, 24, 43, 50, 63, 64, 89, 91, 112, 133, 134, 136, 150, 175, 189, 234, 237, 262, 9001, 10107, 11600, 11601,
+    11602, 13388, 13435, 13436,
+];
+
+pub(super) type DriverResult<T> = mongodb::error::Result<T>;
+
+pub(super) fn keys(default_uri: &str) -> Vec<Key> {
+    let password = |name, doc| Key::new(name, KeyType::Password, doc);
+    vec![
+        password(URI, "The connection string, with credentials and options.")
+            .default(default_uri)
+            .importance(connect_api::Importance::High),
+        text(TRUST_STORE, "The trusted certificates as JKS, PKCS#12 or PEM. The URI must have `tls=true`."),
+        password("connection.ssl.truststorePassword", "The trust store's password."),
+        text(KEY_STORE, "The client's certificate and key as JKS, PKCS#12 or PEM."),
+        password("connection.ssl.keystorePassword", "The key store's password."),
+        text("server.api.version", "The version of the Stable API.").one_of(&["", "1"]),
+        flag("server.api.strict", "Whether the server rejects commands outside the Stable API."),
+        flag("server.api.deprecation.errors", "Whether the server rejects deprecated commands."),
+        text("mongo.custom.auth.mechanism.enable", "Java credential providers are not supported.").one_of(&["false"]),
+    ]
+}
+
+/// The URI without the options that have no effect, and those options.
+fn split_options(config: &Config) -> (String, Vec<&str>) {
+    let uri = config.text(URI).trim();
+    let Some((start, options)) = uri.split_once('?') else { return (uri.to_owned(), Vec::new()) };
+    let is_ignored = |it: &&str| it.split_once('=').is_some_and(|it| IGNORED_OPTIONS.contains(&&*it.0.to_lowercase()));
+    let (ignored, kept): (Vec<_>, Vec<_>) = options.split(['&', ';']).filter(|it| !it.is_empty()).partition(is_ignored);
+    (if kept.is_empty() { start.to_owned() } else { format!("{start}?{}", kept.join("&")) }, ignored)
+}
+
+pub(super) fn ineffective_keys(config: &Config) -> Vec<ConfigError> {
+    let ignored = split_options(config).1.join(", ");
+    let warning = ConfigError::new(URI, format!("these options have no effect: {ignored}"));
+    Vec::from_iter((!ignored.is_empty()).then_some(warning))
+}
+
+#[derive(Clone)]
+pub(super) struct Client(pub mongodb::Client);
+
+impl Client {
+    /// The first command connects.
+    pub(super) async fn new(context: &ConnectorContext) -> Result<Client> {
+        Client::with_options(context, ClientOptions::parse(split_options(&context.config).0).await.map_err(failure)?)
+            .await
+    }
+
+    async fn with_options(context: &ConnectorContext, mut options: ClientOptions) -> Result<Client> {
+        let config = &context.config;
+        // Sockets and the token files of OIDC would escape the worker's check of paths.
+        let mechanism = options.credential.as_ref().and_then(|it| it.mechanism.as_ref());
+        if mechanism == Some(&AuthMechanism::MongoDbOidc) {
+            return Err(Error::fatal("MONGODB-OIDC is not supported; use SCRAM, PLAIN or MONGODB-X509"));
+        } else if !options.hosts.iter().all(|host| matches!(host, ServerAddress::Tcp { .. })) {
+            return Err(Error::fatal("Unix sockets are not supported; name a host and a port"));
+        }
+        options.app_name.get_or_insert_with(|| "vltava-connect".to_owned());
+        if config.get("server.api.version").is_some() {
+            let api = options.server_api.insert(ServerApi::builder().version(ServerApiVersion::V1).build());
+            api.strict = Some(config.flag("server.api.strict"));
+            api.deprecation_errors = Some(config.flag("server.api.deprecation.errors"));
+        }
+        let _open_files = match &mut options.tls {
+            Some(Tls::Enabled(tls)) => prepare_tls(context, tls).await?,
+            _ if config.get(TRUST_STORE).or(config.get(KEY_STORE)).is_some() => {
+                return Err(Error::fatal("a trust store or a key store needs `tls=true` in the URI"));
+            }
+            _ => Vec::new(),
+        };
+        mongodb::Client::with_options(options).map(Client).map_err(failure)
+    }
+
+    /// Connects and authenticates, and returns [`Client::is_replicated`].
+    pub(super) async fn check(context: &ConnectorContext) -> Result<bool, ConfigError> {
+        let hello = async {
+            let mut options = ClientOptions::parse(split_options(&context.config).0).await.map_err(failure)?;
+            options.server_selection_timeout.get_or_insert(VALIDATION_TIMEOUT);
+            Client::with_options(context, options).await?.is_replicated().await
+        };
+        let hello = tokio::time::timeout(2 * VALIDATION_TIMEOUT, hello).await;
+        hello.unwrap_or_else(|_| Err(Error::failed("MongoDB does not respond"))).map_err(|it| ConfigError::new(URI, it))
+    }
+
+    /// Whether the server is a replica set or a sharded cluster.
+    pub(super) async fn is_replicated(&self) -> Result<bool> {
+        let hello = self.command("admin", super::encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
+        Ok(hello.get_str("setName").is_ok() || hello.get_str("msg").is_ok())
+    }
+
+    /// Runs a command on the primary.
+    pub(super) fn command<'a>(
+        &self,
+        database: &str,
+        body: RawDocumentBuf,
+        session: Option<&'a mut mongodb::ClientSession>,
+    ) -> BoxFuture<'a, DriverResult<RawDocumentBuf>> {
+        let database = self.0.database(database);
+        Box::pin(async move {
+            let mut command = database.run_raw_command(body);
+            if let Some(session) = session {
+                command = command.session(session);
+            }
+            command.as_raw().await
+        })
+    }
+
+    /// Only aggregations follow the read preference. `batch_size` and `wait` apply to the batches after the first.
+    pub(super) fn cursor(
+        &self,
+        database: &str,
+        body: Document,
+        batch_size: u32,
+        wait: Option<Duration>,
+    ) -> BoxFuture<'static, DriverResult<RawBatchCursor>> {
+        let (database, mut options) = (self.0.database(database), RunCursorCommandOptions::default());
+        options.selection_criteria = self.0.selection_criteria().filter(|_| body.contains_key("aggregate")).cloned();
+        (options.batch_size, options.max_time) = (Some(batch_size), wait);
+        Box::pin(async move { database.run_cursor_command(body).with_options(options).batch().await })
+    }
+}
+
+/// Checks the URI's files, and converts Java's stores. The returned files must stay open until the client exists.
+async fn prepare_tls(context: &ConnectorContext, tls: &mut TlsOptions) -> Result<Vec<File>> {
+    for path in tls.ca_file_path.iter_mut().chain(&mut tls.cert_key_file_path) {
+        *path = context.files.resolve(URI, &path.to_string_lossy())?;
+    }
+    let (config, mut files) = (&context.config, Vec::new());
+    let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
+    if let Some(store) = file(TRUST_STORE) {
+        let roots = net::roots(store, config.get("connection.ssl.truststorePassword"), &*context.files).await?;
+        files.push(pem_file(&roots, None, &mut tls.ca_file_path)?);
+    }
+    let key_password = config.get("connection.ssl.keystorePassword");
+    let store = TlsFiles { private_key: file(KEY_STORE), key_password, ..TlsFiles::default() };
+    if let Some(identity) = net::identity(store, &*context.files).await? {
+        files.push(pem_file(&identity.chain, Some(&identity.key), &mut tls.cert_key_file_path)?);
+    }
+    Ok(files)
+}
+
+/// The driver reads only PEM, and only from a path. This file has no name, so no key stays behind.
+fn pem_file(chain: &[CertificateDer<'_>], key: Option<&PrivateKeyDer<'_>>, path: &mut Option<PathBuf>) -> Result<File> {
+    let key = key.map(|key| match key {
+        PrivateKeyDer::Pkcs1(_) => ("RSA PRIVATE KEY", key.secret_der()),
+        PrivateKeyDer::Sec1(_) => ("EC PRIVATE KEY", key.secret_der()),
+        _ => ("PRIVATE KEY", key.secret_der()),
+    });
+    let written = tempfile::tempfile().and_then(|mut file| {
+        for (label, der) in chain.iter().map(|it| ("CERTIFICATE", &**it)).chain(key) {
+            let text = base64::engine::general_purpose::STANDARD.encode(der);
+            writeln!(file, "-----BEGIN {label}-----\n{text}\n-----END {label}-----")?;
+        }
+        *path = Some(format!("/dev/fd/{}", file.as_raw_fd()).into());
+        file.rewind().map(|()| file)
+    });
+    written
+        .map_err(|error| Error::failed(format!("cannot convert a store: {error}; set TMPDIR to a writable directory")))
+}
+
+/// The server's error code, or 0.
+pub(super) fn code(error: &mongodb::error::Error) -> i32 {
+    if let Cause::Command(it) = &*error.kind { it.code } else { 0 }
+}
+
+pub(super) fn kind_of(code: i32) -> ErrorKind {
+    if TRANSIENT_CODES.contains(&code) { ErrorKind::Retriable } else { ErrorKind::Failed }
+}
+
+pub(super) fn failure(error: mongodb::error::Error) -> Error {
+    let (kind, remedy) = match &*error.kind {
+        Cause::Io(_) | Cause::ConnectionPoolCleared { .. } | Cause::ServerSelection { .. } => {
+            (ErrorKind::Retriable, "")
+        }
+        _ if error.contains_label(mongodb::error::RESUMABLE_CHANGE_STREAM_ERROR) => (ErrorKind::Retriable, ""),
+        Cause::Authentication { .. } => (ErrorKind::Failed, "; check the user, the password and `authSource`"),
+        _ if code(&error) == 13 => (ErrorKind::Failed, "; grant the role `read` to a source, or `readWrite` to a sink"),
+        _ => (kind_of(code(&error)), ""),
+    };
+    Error { kind, message: format!("MongoDB: {:.600}{remedy}", error.kind.to_string()) }
+}

@@ -1,0 +1,158 @@
+//! The handlers for the change events of MongoDB's source and of Debezium.
+
+use std::sync::LazyLock;
+
+use connect_api::{Config, Error, Result, Value};
+use mongodb::bson::oid::ObjectId;
+use mongodb::bson::{Bson, Document, doc};
+
+use super::documents::{Documents, Side, retain};
+use super::keys::HANDLER;
+use super::writes::Write;
+use crate::mongo::{ID, json};
+use crate::sql::sink::change::Unavailable;
+
+pub(super) const CLASSES: &[&str] = &[
+    "mongodb.ChangeStreamHandler",
+    "debezium.mongodb.ChangeStreamHandler",
+    "debezium.mongodb.MongoDbHandler",
+    "debezium.rdbms.RdbmsHandler",
+    "debezium.rdbms.mysql.MysqlHandler",
+    "debezium.rdbms.postgres.PostgresHandler",
+];
+const DOTS: &str =
+    "a field's name has a dot, so its updates need `change.stream.full.document=updateLookup` in the source";
+
+/// The writes of an event. Tombstones and DDL have none.
+pub(super) fn writes(config: &Config, documents: &mut Documents<'_>) -> Result<Vec<Write>> {
+    let Some(event) = documents.get(Side::Value)?.map(std::mem::take) else { return Ok(Vec::new()) };
+    let class = config.text(HANDLER);
+    if !class.contains("debezium") {
+        return change_stream(config, event);
+    } else if event.is_empty() || (event.contains_key("ddl") && !event.contains_key("op")) {
+        return Ok(Vec::new());
+    }
+    let operation = ["c", "r", "u", "d"].into_iter().find(|it| event.get_str("op").ok() == Some(it));
+    let operation = operation.ok_or_else(|| lacks("op"))?;
+    let key = documents.get(Side::Key)?.map(std::mem::take).unwrap_or_default();
+    Ok(vec![if class.contains("rdbms") { row(operation, key, event)? } else { debezium(operation, key, event)? }])
+}
+
+fn lacks(name: &str) -> Error {
+    Error::data(format!("the event has no valid `{name}`; check `{HANDLER}`"))
+}
+
+/// Removes a field that has a document, or one as JSON text.
+fn take(event: &mut Document, name: &str) -> Result<Document> {
+    match event.remove(name) {
+        Some(Bson::Document(document)) => Ok(document),
+        Some(Bson::String(text)) => json::parse_document(&text),
+        _ => Err(lacks(name)),
+    }
+}
+
+fn has(event: &Document, name: &str) -> bool {
+    event.get(name).is_some_and(|it| *it != Bson::Null)
+}
+
+fn has_dotted_name(value: &Bson) -> bool {
+    match value {
+        Bson::Document(fields) => fields.iter().any(|(name, value)| name.contains('.') || has_dotted_name(value)),
+        Bson::Array(items) => items.iter().any(has_dotted_name),
+        _ => false,
+    }
+}
+
+fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
+    if event.get("fullDocument").is_some_and(has_dotted_name) {
+        config.warnings().warn(HANDLER, DOTS);
+    }
+    let key = take(&mut event, "documentKey");
+    match &*event.get_str("operationType").map_err(|_| lacks("operationType"))?.to_lowercase() {
+        "update" if !has(&event, "fullDocument") => deltas(key?, take(&mut event, "updateDescription")?),
+        kind @ ("insert" | "replace" | "update") => {
+            Ok(vec![Write::replace(key?, take(&mut event, "fullDocument")?, kind != "update")?])
+        }
+        "delete" => Ok(vec![Write::delete(key?)?]),
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn deltas(key: Document, mut description: Document) -> Result<Vec<Write>> {
+    let paths = take(&mut description, "disambiguatedPaths").unwrap_or_default();
+    if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
+        return Err(Error::data(DOTS));
+    }
+    let (mut writes, mut removed) = (Vec::new(), Document::new());
+    // One update cannot both shorten an array and change its items.
+    for truncation in description.get_array("truncatedArrays").into_iter().flatten() {
+        let found = truncation.as_document().and_then(|it| it.get_str("field").ok().zip(it.get("newSize")));
+        let (path, size) = found.ok_or_else(|| lacks("truncatedArrays"))?;
+        writes.push(Write::delta(key.clone(), doc! {"$push": {path: {"$each": [], "$slice": size}}})?);
+    }
+    for path in description.get_array("removedFields").map_err(|_| lacks("removedFields"))? {
+        removed.insert(path.as_str().ok_or_else(|| lacks("removedFields"))?, "");
+    }
+    let mut update = doc! {"$set": take(&mut description, "updatedFields")?, "$unset": removed};
+    retain(&mut update, &|_, paths| paths.as_document().is_some_and(|it| !it.is_empty()));
+    if !update.is_empty() {
+        writes.push(Write::delta(key, update)?);
+    }
+    Ok(writes)
+}
+
+/// An event of Debezium's MongoDB connector.
+fn debezium(operation: &str, key: Document, mut event: Document) -> Result<Write> {
+    let key = key.get_str("id").map_err(|_| lacks("id")).and_then(json::parse).map(|id| doc! {"_id": id});
+    if operation == "d" {
+        return Write::delete(key?);
+    }
+    let is_patch = has(&event, "patch");
+    let mut document = take(&mut event, if is_patch { "patch" } else { "after" })?;
+    match document.get(ID) {
+        Some(id) => Write::replace(doc! {"_id": id}, document, true),
+        None if !is_patch => Write::replace(key?, document, true),
+        None => {
+            document.remove("$v");
+            let is_valid = !document.is_empty() && document.keys().all(|name| name == "$set" || name == "$unset");
+            if is_valid { Write::delta(key?, document) } else { Err(lacks("patch")) }
+        }
+    }
+}
+
+/// Whether it is what Debezium sends for an unchanged TOAST column.
+fn is_unavailable(value: &Bson) -> bool {
+    static PLACEHOLDER: LazyLock<Unavailable> = LazyLock::new(|| Unavailable::new("__debezium_unavailable_value"));
+    fn plain(value: &Bson) -> Value {
+        match value {
+            Bson::String(text) => text.as_str().into(),
+            Bson::Binary(binary) => Value::Bytes(binary.bytes.clone().into()),
+            Bson::Array(items) => Value::Array(items.iter().map(plain).collect()),
+            Bson::Document(map) => Value::Map(map.iter().map(|(key, it)| (key.as_str().into(), plain(it))).collect()),
+            _ => value.as_i64().or(value.as_i32().map(i64::from)).into(),
+        }
+    }
+    PLACEHOLDER.matches(&plain(value))
+}
+
+/// An event of a table. Its primary key becomes `_id`.
+fn row(operation: &str, columns: Document, mut event: Document) -> Result<Write> {
+    let key = match operation {
+        _ if !columns.is_empty() => doc! {"_id": columns.clone()},
+        "c" | "r" => doc! {"_id": ObjectId::new()},
+        _ => take(&mut event, "before")?,
+    };
+    if operation == "d" {
+        return Write::delete(key);
+    }
+    let mut after = take(&mut event, "after")?;
+    retain(&mut after, &|name, _| !columns.contains_key(name));
+    match operation {
+        _ if operation == "r" || !after.values().any(is_unavailable) => Write::replace(key, after, true),
+        "c" => Err(Error::data("the row's key has changed, and a TOAST value is missing; set REPLICA IDENTITY FULL")),
+        _ => {
+            retain(&mut after, &|_, value| !is_unavailable(value));
+            Write::update(key, doc! {"$set": after}, true)
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The strategies for a document's `_id`.
+
+use connect_api::{Config, ConfigError, Error, Result};
+use mongodb::bson::oid::ObjectId;
+use mongodb::bson::{Bson, Uuid};
+
+use super::documents::{Documents, Side};
+use super::keys::ID_STRATEGY;
+use super::projection::Projection;
+use crate::mongo::{ID, simple_name};
+
+pub(super) const CLASSES: &[&str] = &[
+    "BsonOidStrategy",
+    "FullKeyStrategy",
+    "KafkaMetaDataStrategy",
+    "PartialKeyStrategy",
+    "PartialValueStrategy",
+    "ProvidedInKeyStrategy",
+    "ProvidedInValueStrategy",
+    "UuidProvidedInKeyStrategy",
+    "UuidProvidedInValueStrategy",
+    "UuidStrategy",
+];
+
+pub(super) enum Ids {
+    ObjectId,
+    Uuid {
+        is_binary: bool,
+    },
+    Position,
+    /// All fields of a side, or a projection of them.
+    Fields(Side, Option<Projection>),
+    Provided {
+        side: Side,
+        is_uuid: bool,
+    },
+}
+
+impl Ids {
+    pub(super) fn new(config: &Config) -> Result<Ids, ConfigError> {
+        let class = simple_name(config.text(ID_STRATEGY));
+        let side = Side::of_class(class);
+        Ok(match class {
+            "" | "BsonOidStrategy" => Ids::ObjectId,
+            "UuidStrategy" => Ids::Uuid { is_binary: config.text("document.id.strategy.uuid.format") == "binary" },
+            "KafkaMetaDataStrategy" => Ids::Position,
+            "FullKeyStrategy" => Ids::Fields(side, None),
+            "PartialKeyStrategy" | "PartialValueStrategy" => {
+                let [kind, list] = ["type", "list"].map(|part| {
+                    let common = format!("{}.projection.{part}", side.name());
+                    let own = format!("{ID_STRATEGY}.partial.{common}");
+                    if config.get(&own).is_none() && config.get(&common).is_some() { common } else { own }
+                });
+                if !config.text(&kind).ends_with("List") {
+                    return Err(ConfigError::new(kind, format!("{class} needs `AllowList` or `BlockList`")));
+                }
+                Ids::Fields(side, Some(Projection::new(config.text(&kind), &config.list(&list))))
+            }
+            _ => Ids::Provided { side, is_uuid: class.starts_with("Uuid") },
+        })
+    }
+
+    pub(super) fn uses_key(&self) -> bool {
+        matches!(self, Ids::Fields(Side::Key, _) | Ids::Provided { side: Side::Key, .. })
+    }
+
+    pub(super) fn make(&self, documents: &mut Documents<'_>) -> Result<Bson> {
+        let origin = &documents.record.origin;
+        let id = match self {
+            Ids::ObjectId => Some(ObjectId::new().into()),
+            Ids::Uuid { is_binary: true } => Some(Uuid::new().into()),
+            Ids::Uuid { is_binary: false } => Some(Uuid::new().to_string().into()),
+            // A transform can merge topics, so only the original one makes this id unique.
+            Ids::Position => {
+                Some(format!("{}#{}#{}", origin.partition.topic, origin.partition.partition, origin.offset).into())
+            }
+            Ids::Fields(side, projection) => {
+                let mut fields = documents.require(*side)?.clone();
+                projection.iter().for_each(|it| it.apply(&mut fields));
+                Some(Bson::Document(fields)).filter(has_value)
+            }
+            Ids::Provided { side, is_uuid } => match (documents.require(*side)?.get(ID), is_uuid) {
+                (Some(Bson::String(text)), true) => Uuid::parse_str(text).ok().map(Bson::from),
+                (Some(id @ Bson::Binary(it)), true) if matches!(u8::from(it.subtype), 3 | 4) => Some(id.clone()),
+                (Some(Bson::Null), _) | (_, true) => None,
+                (id, false) => id.cloned(),
+            },
+        };
+        id.ok_or_else(|| Error::data(format!("the record has no valid id for `{ID_STRATEGY}`")))
+    }
+}
+
+/// An id without any value would merge all such records into one document.
+fn has_value(id: &Bson) -> bool {
+    id.as_document().is_none_or(|fields| fields.values().any(has_value))
+}

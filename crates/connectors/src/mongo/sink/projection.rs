@@ -1,0 +1,58 @@
+//! Allow lists and block lists of fields.
+
+use mongodb::bson::{Bson, Document};
+
+use super::documents::{children, retain};
+
+pub(super) struct Projection {
+    allows: bool,
+    paths: Vec<Vec<String>>,
+}
+
+impl Projection {
+    /// `kind` starts with Allow, White, Block or Black.
+    pub(super) fn new(kind: &str, paths: &[&str]) -> Projection {
+        let paths = paths.iter().map(|path| path.split('.').map(str::to_owned).collect()).collect();
+        Projection { allows: !kind.starts_with('B'), paths }
+    }
+
+    pub(super) fn apply(&self, document: &mut Document) {
+        match self.allows {
+            true => allow(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))),
+            false => self.paths.iter().for_each(|path| block(document, path)),
+        }
+    }
+}
+
+/// Whether a pattern such as `abc*` matches.
+fn has_prefix(name: &str, pattern: &str) -> bool {
+    pattern.strip_suffix('*').is_some_and(|prefix| !prefix.is_empty() && name.starts_with(prefix))
+}
+
+/// As in the original, a listed document keeps only its listed fields.
+fn allow(document: &mut Document, paths: &[&[String]]) {
+    retain(document, &|name, value| {
+        let steps = || paths.iter().filter_map(|path| path.split_first());
+        if steps().any(|(first, _)| first == "**" || has_prefix(name, first)) {
+            return true;
+        }
+        let rests = Vec::from_iter(steps().filter(|(first, _)| *first == name || *first == "*").map(|(_, rest)| rest));
+        children(value).for_each(|child| allow(child, &rests));
+        !rests.is_empty()
+    });
+}
+
+/// `*` removes the fields that are not documents, and `**` removes all.
+fn block(document: &mut Document, path: &[String]) {
+    let Some((first, rest)) = path.split_first() else { return };
+    retain(document, &|name, value| {
+        if first == name || first == "*" {
+            children(value).for_each(|child| block(child, rest));
+        }
+        match first.as_str() {
+            "**" => false,
+            "*" => matches!(value, Bson::Document(_)),
+            _ => !rest.is_empty() || !(first == name || has_prefix(name, first)),
+        }
+    });
+}

@@ -1,0 +1,89 @@
+//! The settings of each topic, and the collection and the writes of each record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use connect_api::{Config, ConfigError, Error, Result, SinkRecord};
+
+use super::documents::{Documents, Side, lookup};
+use super::keys::{self, HANDLER, MAPPER};
+use super::strategies::Strategy;
+use super::writes::Write;
+use crate::mongo::{Namespace, reporting};
+
+pub(super) struct Routes {
+    overridden: BTreeMap<String, Arc<Route>>,
+    /// It need not be valid if each topic has overrides.
+    default: Result<Arc<Route>, ConfigError>,
+}
+
+impl Routes {
+    pub(super) fn new(config: &Config) -> Result<Routes, ConfigError> {
+        let mut routes = Routes { overridden: BTreeMap::new(), default: Route::new(config.clone()) };
+        for (topic, own) in keys::overrides(config)? {
+            let route = Route::new(own).map_err(|error| keys::for_topic(&topic, error))?;
+            routes.overridden.insert(topic, route);
+        }
+        config.text("topics").split(',').try_for_each(|topic| routes.get(topic.trim()).map(drop))?;
+        Ok(routes)
+    }
+
+    pub(super) fn get(&self, topic: &str) -> Result<Arc<Route>, ConfigError> {
+        self.overridden.get(topic).map_or_else(|| self.default.clone(), |route| Ok(route.clone()))
+    }
+}
+
+pub(super) struct Route {
+    pub config: Config,
+    /// `None` with a handler of change events.
+    strategy: Option<Strategy>,
+    /// The fields that name the database and the collection.
+    fields: [Option<(Side, String)>; 2],
+}
+
+impl Route {
+    fn new(config: Config) -> Result<Arc<Route>, ConfigError> {
+        if config.get("database").is_none_or(|name| name.contains(['/', '\\', '.', ' ', '"', '$'])) {
+            return Err(ConfigError::new("database", r#"name a database, without spaces or any of /\."$"#));
+        }
+        let is_mapped = config.text(MAPPER).contains("FieldPath");
+        let fields = ["database", "collection"].map(|part| {
+            let field =
+                |side: Side| Some((side, config.get(&format!("{MAPPER}.{}.{part}.field", side.name()))?.to_owned()));
+            Vec::from_iter([Side::Key, Side::Value].into_iter().filter_map(field).filter(|_| is_mapped))
+        });
+        if is_mapped && fields.iter().map(Vec::len).max() != Some(1) {
+            return Err(ConfigError::new(MAPPER, "name one field for the database, one for the collection, or both"));
+        }
+        let strategy = config.get(HANDLER).is_none().then(|| Strategy::new(&config)).transpose()?;
+        Ok(Arc::new(Route { config, strategy, fields: fields.map(|mut it| it.pop()) }))
+    }
+
+    pub(super) fn plan(&self, record: &SinkRecord) -> Result<(Namespace, Vec<Write>)> {
+        let (config, documents) = (&self.config, &mut Documents::new(record));
+        reporting(config, "value.converter", || {
+            let database = self.name(0, documents, config.text("database"))?;
+            let collection = self.name(1, documents, config.get("collection").unwrap_or(&record.record.topic))?;
+            let writes = match &self.strategy {
+                Some(strategy) => vec![strategy.write(documents)?],
+                None => super::handlers::writes(config, documents)?,
+            };
+            Ok(((database, collection), writes))
+        })
+    }
+
+    fn name(&self, part: usize, documents: &mut Documents<'_>, default: &str) -> Result<String> {
+        const STRICT: &str = "namespace.mapper.error.if.invalid";
+        let Some((side, path)) = &self.fields[part] else { return Ok(default.to_owned()) };
+        match documents.get(*side)?.and_then(|it| lookup(it, path)?.as_str()) {
+            Some(name) => Ok(name.to_owned()),
+            None if self.config.flag(STRICT) => {
+                Err(Error::data(format!("`{MAPPER}`: the record has no string `{path}`")))
+            }
+            None => {
+                self.config.warnings().warn(STRICT, format_args!("a record without `{path}` was written to {default}"));
+                Ok(default.to_owned())
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The write model strategies, for records that are documents.
+
+use connect_api::{Config, ConfigError, Error, Result};
+use mongodb::bson::{Bson, DateTime, Document, doc};
+
+use super::documents::{Documents, Side};
+use super::ids::Ids;
+use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, STRATEGY, TIME_FIELD};
+use super::processors::Processor;
+use super::writes::Write;
+use crate::mongo::{ID, simple_name};
+
+const DELETE_BY_KEY: &str = "DeleteOneDefaultStrategy";
+const DELETE_BY_KEY_FIELDS: &str = "DeleteOneTombstoneBusinessKeyStrategy";
+const INSERT: &str = "InsertOneDefaultStrategy";
+/// The first two need no value.
+pub(super) const CLASSES: &[&str] = &[
+    DELETE_BY_KEY,
+    DELETE_BY_KEY_FIELDS,
+    "DefaultWriteModelStrategy",
+    "DeleteOneBusinessKeyStrategy",
+    INSERT,
+    "ReplaceOneBusinessKeyStrategy",
+    "ReplaceOneDefaultStrategy",
+    "UpdateOneBusinessKeyTimestampStrategy",
+    "UpdateOneDefaultStrategy",
+    "UpdateOneTimestampsStrategy",
+];
+
+pub(super) struct Strategy {
+    ids: Ids,
+    chain: Vec<Processor>,
+    class: String,
+    deletes: bool,
+    deletes_by_fields: bool,
+}
+
+impl Strategy {
+    pub(super) fn new(config: &Config) -> Result<Strategy, ConfigError> {
+        let class = match simple_name(config.text(STRATEGY)) {
+            "" | "DefaultWriteModelStrategy" if config.get(TIME_FIELD).is_some() => INSERT,
+            class => class,
+        };
+        let (ids, deletes) = (Ids::new(config)?, config.flag(DELETES));
+        if deletes && !ids.uses_key() {
+            let remedy = format!("set `{ID_STRATEGY}` to FullKeyStrategy, PartialKeyStrategy or ProvidedInKeyStrategy");
+            return Err(ConfigError::new(DELETES, format!("a tombstone has only a key; {remedy}")));
+        }
+        // A document that was written by its business key does not have that key as its `_id`.
+        let deletes_by_fields = config.get(DELETE_STRATEGY).unwrap_or(class).contains("BusinessKey");
+        Ok(Strategy { ids, chain: Processor::chain(config)?, class: class.to_owned(), deletes, deletes_by_fields })
+    }
+
+    pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
+        self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
+        match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
+            (None, _) if self.deletes => Write::delete(self.key(self.ids.make(documents)?, self.deletes_by_fields)?),
+            (None, _) => Err(Error::data(format!("the value is null; set `{DELETES}=true`, or filter out tombstones"))),
+            (_, DELETE_BY_KEY_FIELDS) => Write::delete(self.key(self.ids.make(documents)?, true)?),
+            (_, DELETE_BY_KEY) => {
+                let key = std::mem::take(documents.require(Side::Key)?);
+                Write::delete(if key.contains_key(ID) {
+                    key
+                } else {
+                    doc! {"_id": key}
+                })
+            }
+            (Some(value), INSERT) => Write::insert(value),
+            (Some(value), _) => self.by_id(value),
+        }
+    }
+
+    fn by_id(&self, mut value: Document) -> Result<Write> {
+        let id =
+            value.remove(ID).ok_or_else(|| Error::data("a post processor has removed `_id`; keep it in the list"))?;
+        let key = self.key(id, self.class.contains("BusinessKey"))?;
+        if self.class.starts_with("Delete") {
+            Write::delete(key)
+        } else if self.class.contains("Timestamp") {
+            let now = DateTime::now();
+            value.insert("_modifiedTS", now);
+            Write::update(key, doc! {"$set": value, "$setOnInsert": {"_insertedTS": now}}, true)
+        } else if self.class.starts_with("Update") {
+            Write::update(key, doc! {"$set": value}, true)
+        } else {
+            Write::replace(key, value, true)
+        }
+    }
+
+    /// The fields that identify the document: `_id`, or the id's own fields for a business key.
+    fn key(&self, id: Bson, is_business_key: bool) -> Result<Document> {
+        match id {
+            id if !is_business_key => Ok(doc! {"_id": id}),
+            Bson::Document(fields) if matches!(self.ids, Ids::Fields(_, Some(_))) => Ok(flatten(fields, "")),
+            Bson::Document(fields) => Ok(fields),
+            _ => Err(Error::data(format!("a business key must be a document; check `{ID_STRATEGY}`"))),
+        }
+    }
+}
+
+fn flatten(fields: Document, prefix: &str) -> Document {
+    let paths = fields.into_iter().flat_map(|(name, value)| match value {
+        Bson::Document(inner) if !inner.is_empty() => flatten(inner, &format!("{prefix}{name}.")),
+        value => Document::from_iter([(format!("{prefix}{name}"), value)]),
+    });
+    paths.collect()
+}

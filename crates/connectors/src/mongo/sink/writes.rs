@@ -1,0 +1,85 @@
+//! The statements of the commands `insert`, `update` and `delete`. A record's data never becomes an operator.
+
+use connect_api::{Error, Result};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
+
+use crate::mongo::{ID, encode};
+
+/// The server's limit on a document, and half of the 16 KiB that a command may have beyond it.
+const MAX_STATEMENT_BYTES: usize = (16 << 20) + (8 << 10);
+
+/// The name of a command, and of its list of statements.
+pub(super) type Command = (&'static str, &'static str);
+pub(super) const INSERT: Command = ("insert", "documents");
+pub(super) const UPDATE: Command = ("update", "updates");
+const DELETE: Command = ("delete", "deletes");
+
+pub(super) struct Write {
+    pub command: Command,
+    pub statement: RawDocumentBuf,
+    /// It has the changed paths of an event. In a replay, it can meet a document in which they no longer exist.
+    pub is_delta: bool,
+    /// By default, the server replaces such a field by the current time.
+    pub has_zero_timestamp: bool,
+}
+
+/// A query for the documents with these fields.
+fn equal(fields: Document) -> Result<Document> {
+    if fields.is_empty() || fields.keys().any(|name| name.starts_with('$')) {
+        return Err(Error::data("the document's key is empty, or has a name that starts with `$`"));
+    }
+    Ok(fields.into_iter().map(|(name, value)| (name, doc! {"$eq": value}.into())).collect())
+}
+
+fn has_zero_timestamp(document: &Document) -> bool {
+    document.values().any(|it| *it == Bson::Timestamp(Timestamp { time: 0, increment: 0 }))
+}
+
+impl Write {
+    fn new(command: Command, statement: &Document) -> Result<Write> {
+        let (has_zero_timestamp, statement) = (has_zero_timestamp(statement), encode(statement)?);
+        if statement.as_bytes().len() > MAX_STATEMENT_BYTES {
+            return Err(Error::data("the document exceeds MongoDB's limit of 16 MiB"));
+        }
+        Ok(Write { command, statement, is_delta: false, has_zero_timestamp })
+    }
+
+    /// It moves `_id` to the front, as the server does.
+    pub(super) fn insert(mut document: Document) -> Result<Write> {
+        let id = document.remove(ID).map(|id| (ID.to_owned(), id));
+        Write::new(INSERT, &id.into_iter().chain(document).collect())
+    }
+
+    pub(super) fn replace(key: Document, document: Document, upsert: bool) -> Result<Write> {
+        let has_zero_timestamp = has_zero_timestamp(&document);
+        let replacement = match document.keys().any(|name| name.starts_with('$')) {
+            true => Bson::from(vec![doc! {"$replaceWith": {"$literal": document}}]),
+            false => Bson::from(document),
+        };
+        Ok(Write { has_zero_timestamp, ..Write::update(key, replacement, upsert)? })
+    }
+
+    pub(super) fn update(key: Document, update: impl Into<Bson>, upsert: bool) -> Result<Write> {
+        Write::new(UPDATE, &doc! {"q": equal(key)?, "u": update.into(), "upsert": upsert})
+    }
+
+    pub(super) fn delta(key: Document, update: Document) -> Result<Write> {
+        Ok(Write { is_delta: true, ..Write::update(key, update, false)? })
+    }
+
+    pub(super) fn delete(key: Document) -> Result<Write> {
+        Write::new(DELETE, &doc! {"q": equal(key)?, "limit": 1})
+    }
+
+    /// One delta for each path of this one.
+    pub(super) fn split(&self) -> Result<Vec<Write>> {
+        let (statement, mut parts) = (Document::try_from(&self.statement).map_err(Error::data)?, Vec::new());
+        for (operator, paths) in statement.get_document("u").map_err(Error::data)? {
+            for (path, value) in paths.as_document().into_iter().flatten() {
+                let part = doc! {"q": statement.get("q"), "u": {operator: {path: value}}};
+                parts.push(Write { is_delta: true, ..Write::new(UPDATE, &part)? });
+            }
+        }
+        Ok(parts)
+    }
+}

@@ -1,0 +1,159 @@
+//! The aggregations that read the change stream and the existing documents.
+
+use std::collections::VecDeque;
+
+use connect_api::{Config, ConfigError, Error, Pattern, Result};
+use futures_util::TryStreamExt;
+use mongodb::bson::{Bson, Document, RawArray, RawDocument, Timestamp, doc};
+use mongodb::raw_batch_cursor::RawBatchCursor;
+
+use super::keys::{BEFORE, COPY_DISK, COPY_PIPELINE, COPY_REGEX, EXPANDED, FULL, FULL_ONLY, START_TIME};
+use crate::mongo::client::{Client, DriverResult, failure};
+use crate::mongo::{Namespace, document, documents, encode, json};
+
+/// Where a change stream starts.
+pub(super) enum Start<'a> {
+    Now,
+    At(Timestamp),
+    After(&'a RawDocument),
+}
+
+pub(super) struct Queries {
+    config: Config,
+    pipeline: Vec<Document>,
+    copy_pipeline: Vec<Document>,
+    copied: Option<Pattern>,
+    collation: Document,
+    batch_size: u32,
+    pub start_time: Option<Timestamp>,
+}
+
+/// Seconds since 1970, ISO 8601, or a timestamp in Extended JSON.
+fn parse_time(text: &str) -> Result<Timestamp, ConfigError> {
+    let seconds = text.parse().ok().or_else(|| text.parse::<jiff::Timestamp>().ok()?.as_second().try_into().ok());
+    let time = seconds.map(|time| Timestamp { time, increment: 0 }).or_else(|| json::parse(text).ok()?.as_timestamp());
+    time.ok_or_else(|| ConfigError::new(START_TIME, "use seconds since 1970, or a time such as 2025-01-31T12:00:00Z"))
+}
+
+impl Queries {
+    pub(super) fn new(config: &Config) -> Result<Queries, ConfigError> {
+        let copied = config.get(COPY_REGEX).map(|regex| Pattern::new(&format!(".*(?:{regex}).*"))).transpose();
+        let sizes = ["batch.size", "poll.max.batch.size"].map(|key| config.count(key) as u32);
+        let start_time = config.get(START_TIME).filter(|_| config.text("startup.mode") == "timestamp");
+        Ok(Queries {
+            config: config.clone(),
+            pipeline: documents(config, "pipeline")?,
+            copy_pipeline: documents(config, COPY_PIPELINE)?,
+            copied: copied.map_err(|why| ConfigError::new(COPY_REGEX, why))?,
+            collation: document(config, "collation")?,
+            batch_size: sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(1),
+            start_time: start_time.map(parse_time).transpose()?,
+        })
+    }
+
+    /// The first batch is empty, so its token is the stream's start.
+    pub(super) async fn watch(&self, client: &Client, start: Start<'_>) -> DriverResult<RawBatchCursor> {
+        let config = &self.config;
+        let mut options = match start {
+            Start::Now => doc! {},
+            Start::At(time) => doc! {"startAtOperationTime": time},
+            Start::After(token) => doc! {"startAfter": Document::try_from(token)?},
+        };
+        let full = if config.flag(FULL_ONLY) { "updateLookup" } else { config.text(FULL) };
+        for (name, value) in [("fullDocument", full), ("fullDocumentBeforeChange", config.text(BEFORE))] {
+            if !matches!(value, "" | "default") {
+                options.insert(name, value);
+            }
+        }
+        let database = config.get("database");
+        for (name, is_set) in
+            [("allChangesForCluster", database.is_none()), ("showExpandedEvents", config.flag(EXPANDED))]
+        {
+            if is_set {
+                options.insert(name, true);
+            }
+        }
+        let target = database.and(config.get("collection")).map_or(Bson::Int32(1), Bson::from);
+        let pipeline = [&[doc! {"$changeStream": options}], &self.pipeline[..]].concat();
+        let mut command = doc! {"aggregate": target, "pipeline": pipeline, "cursor": {"batchSize": 0}};
+        if !self.collation.is_empty() {
+            command.insert("collation", self.collation.clone());
+        }
+        let wait = Some(config.millis("poll.await.time.ms"));
+        client.cursor(database.unwrap_or("admin"), command, self.batch_size, wait).await
+    }
+
+    /// Reads a collection as insert events. Even on a secondary, they have all changes up to `after`.
+    pub(super) async fn copy(
+        &self,
+        client: &Client,
+        namespace: &Namespace,
+        after: Timestamp,
+    ) -> DriverResult<RawBatchCursor> {
+        let (database, collection) = namespace;
+        let mut pipeline = self.copy_pipeline.clone();
+        pipeline.push(doc! {"$replaceWith": {
+            "_id": {"_id": "$_id", "copyingData": true},
+            "operationType": "insert",
+            "documentKey": {"_id": "$_id"},
+            "fullDocument": "$$ROOT",
+            "ns": {"$literal": {"db": database, "coll": collection}},
+        }});
+        if !self.pipeline.is_empty() {
+            pipeline.extend(self.pipeline.iter().cloned());
+            // As in the original's events, `ns` also follows the fields that the pipeline adds.
+            let move_back = doc! {"$replaceWith": {"$mergeObjects": ["$$ROOT", {"ns": "$__"}]}};
+            pipeline.extend([doc! {"$set": {"__": "$ns"}}, doc! {"$unset": "ns"}, move_back, doc! {"$unset": "__"}]);
+        }
+        let command = doc! {
+            "aggregate": collection,
+            "pipeline": pipeline,
+            "cursor": {"batchSize": 0},
+            "allowDiskUse": self.config.flag(COPY_DISK),
+            "readConcern": {"level": "majority", "afterClusterTime": after},
+        };
+        client.cursor(database, command, self.batch_size, None).await
+    }
+
+    /// The collections to copy.
+    pub(super) async fn namespaces(&self, client: &Client) -> Result<VecDeque<Namespace>> {
+        let databases = match self.config.get("database") {
+            Some(name) => vec![name.to_owned()],
+            None => databases(client).await?,
+        };
+        let mut found = VecDeque::new();
+        for database in databases {
+            let names = match self.config.get("database").and(self.config.get("collection")) {
+                Some(name) => vec![name.to_owned()],
+                None => collections(client, &database).await.map_err(failure)?,
+            };
+            for name in names {
+                if self.copied.as_ref().map_or(Ok(true), |it| it.matches(&format!("{database}.{name}")))? {
+                    found.push_back((database.clone(), name));
+                }
+            }
+        }
+        found.make_contiguous().sort();
+        Ok(found)
+    }
+}
+
+fn names(list: &RawArray) -> impl Iterator<Item = String> {
+    list.into_iter().filter_map(|it| it.ok()?.as_document()?.get_str("name").ok().map(str::to_owned))
+}
+
+async fn databases(client: &Client) -> Result<Vec<String>> {
+    let response =
+        client.command("admin", encode(&doc! {"listDatabases": 1, "nameOnly": true})?, None).await.map_err(failure)?;
+    let all = names(response.get_array("databases").map_err(Error::failed)?);
+    Ok(all.filter(|name| !matches!(name.as_str(), "admin" | "config" | "local")).collect())
+}
+
+async fn collections(client: &Client, database: &str) -> DriverResult<Vec<String>> {
+    let mut cursor = client.cursor(database, doc! {"listCollections": 1, "nameOnly": true}, 0, None).await?;
+    let mut found = Vec::new();
+    while let Some(batch) = cursor.try_next().await? {
+        found.extend(names(batch.doc_slices()?).filter(|name| !name.starts_with("system.")));
+    }
+    Ok(found)
+}

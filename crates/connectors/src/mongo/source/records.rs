@@ -1,0 +1,155 @@
+//! Turns a change event into a record.
+
+use connect_api::{Bytes, Config, ConfigError, Data, Error, Record, Result, Schema, TaskHost, Type};
+use mongodb::bson::{RawBsonRef, RawDocument, rawdoc};
+
+use super::infer::Inferrer;
+use super::keys::{DOCUMENT_KEY, FORMATTER, FULL_ONLY, INFER, QUEUE, TOMBSTONES};
+use super::topics::Topics;
+use super::values::Converter;
+use crate::mongo::json::{Style, Writer, to_text};
+use crate::mongo::{ID, reporting, simple_name, tolerates_errors};
+
+enum Format {
+    Json(Schema),
+    Bson(Schema),
+    Given(Schema),
+    Inferred(Inferrer),
+}
+
+/// The format of keys or of values.
+struct Output {
+    format: Format,
+    converter: Converter,
+}
+
+impl Output {
+    fn new(config: &Config, side: &str) -> Result<Output, ConfigError> {
+        let mut key = format!("output.schema.{side}");
+        let format = match config.text(&format!("output.format.{side}")) {
+            "json" => Format::Json(Schema::of(Type::String)),
+            "bson" => Format::Bson(Schema::of(Type::Bytes)),
+            _ if side == "value" && config.flag(INFER) => {
+                key = INFER.to_owned();
+                Format::Inferred(Inferrer::default())
+            }
+            _ => Format::Given(super::schemas::configured(config, &key)?),
+        };
+        let style = match simple_name(config.text(FORMATTER)) {
+            "ExtendedJson" => Style::Canonical,
+            "SimplifiedJson" => Style::Simplified,
+            _ => Style::Legacy,
+        };
+        Ok(Output { format, converter: Converter { writer: Writer::new(style), is_key: side == "key", key } })
+    }
+
+    fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
+        let (converter, value) = (&mut self.converter, RawBsonRef::Document(document));
+        let schema = match &mut self.format {
+            Format::Json(schema) => return Ok(Data::new(schema.clone(), converter.writer.text(value)?)),
+            Format::Bson(schema) => return Ok(Data::new(schema.clone(), Bytes::copy_from_slice(document.as_bytes()))),
+            Format::Given(schema) => schema.clone(),
+            Format::Inferred(inferrer) => reporting(config, INFER, || inferrer.infer(document))?,
+        };
+        let value = reporting(config, &converter.key.clone(), || converter.convert(&schema, value));
+        Ok(Data::new(schema, value.map_err(|error| error.context(format_args!("`{}`", converter.key)))?))
+    }
+}
+
+pub(super) struct Records {
+    config: Config,
+    topics: Topics,
+    key: Output,
+    value: Output,
+    is_document_only: bool,
+    has_tombstones: bool,
+    uses_document_key: bool,
+}
+
+/// The fields of an event that decide its record.
+#[derive(Default)]
+struct Parts<'a> {
+    id: Option<&'a RawDocument>,
+    ns: Option<&'a RawDocument>,
+    key: Option<&'a RawDocument>,
+    full: Option<RawBsonRef<'a>>,
+}
+
+impl Records {
+    pub(super) fn new(config: &Config) -> Result<Records, ConfigError> {
+        Ok(Records {
+            config: config.clone(),
+            topics: Topics::new(config)?,
+            key: Output::new(config, "key")?,
+            value: Output::new(config, "value")?,
+            is_document_only: config.flag(FULL_ONLY),
+            has_tombstones: config.flag(TOMBSTONES),
+            uses_document_key: config.flag(DOCUMENT_KEY),
+        })
+    }
+
+    /// The event's record or its dead letter. It reports an event without a record to `host`.
+    pub(super) fn convert(&mut self, event: &RawDocument, host: &dyn TaskHost) -> Result<Option<Record>> {
+        let mut parts = Parts::default();
+        for (name, value) in event.iter().flatten() {
+            match name.as_str() {
+                ID => parts.id = value.as_document(),
+                "ns" => parts.ns = value.as_document(),
+                "documentKey" => parts.key = value.as_document(),
+                "fullDocument" => parts.full = Some(value),
+                _ => {}
+            }
+        }
+        let position = || format!("the event {}", parts.id.map(readable).unwrap_or_default());
+        let skip = |reason: &str| host.skip_at(&position(), 1, reason);
+        let Some(topic) = parts.ns.map_or(Ok(None), |ns| self.topics.get(ns))? else {
+            skip("it has no `ns.db`, from which its topic is made");
+            return Ok(None);
+        };
+        let value = match parts.full {
+            _ if !self.is_document_only => Some(event),
+            Some(RawBsonRef::Document(document)) => Some(document),
+            None if self.has_tombstones => None,
+            _ => {
+                skip("it has no `fullDocument`, and `publish.full.document.only` is true");
+                return Ok(None);
+            }
+        };
+        let wrapped;
+        let key = match (parts.key.filter(|_| self.uses_document_key), parts.id) {
+            _ if matches!(self.key.format, Format::Given(_)) => event,
+            (Some(key), _) => key,
+            (None, Some(id)) => {
+                wrapped = rawdoc! {"_id": id.to_owned()};
+                &*wrapped
+            }
+            (None, None) => return Err(Error::fatal("`pipeline` must keep the `_id` of each event")),
+        };
+        let data = value.map_or(Ok(Data::NULL), |it| self.value.data(it, &self.config));
+        match data.and_then(|it| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, it) })) {
+            Ok(record) => Ok(Some(record)),
+            Err(error) if tolerates_errors(&self.config) => {
+                skip(&error.message);
+                Ok(self.dead_letter(readable(key), value.map_or_else(|| "{}".to_owned(), readable)))
+            }
+            Err(error) => Err(Error::fatal(format!("{}: {error}; or set `errors.tolerance=all`", position()))),
+        }
+    }
+
+    pub(super) fn dead_letter(&self, key: String, value: String) -> Option<Record> {
+        let topic = self.config.get(QUEUE).or(self.config.get("errors.deadletterqueue.topic.name"))?;
+        let [key, value] = [key, value].map(|text| Data::new(Schema::of(Type::String), text));
+        Some(Record { key, ..Record::new(topic.trim().into(), value) })
+    }
+
+    pub(super) fn heartbeat(&self, token: &RawDocument) -> Result<Record> {
+        let key = Data::new(Schema::of(Type::String), to_text(token, Style::Relaxed)?);
+        let value = Data { schema: Some(Schema::of(Type::Bytes).with_optional(true)), ..Data::NULL };
+        Ok(Record { key, ..Record::new(self.config.text("heartbeat.topic.name").into(), value) })
+    }
+}
+
+/// JSON, or hexadecimal BSON if the document has invalid UTF-8.
+fn readable(document: &RawDocument) -> String {
+    to_text(document, Style::Relaxed).unwrap_or_else(|_| crate::hex::hex(document.as_bytes()))
+}

@@ -1,0 +1,257 @@
+//! Reads one cursor at a time, reopens it after a failure, and tracks the offset.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use connect_api::{
+    Config, Error, Record, Result, SourceBatch, SourcePartition, SourceTask, TaskContext, TaskHost, async_trait,
+};
+use futures_util::TryStreamExt;
+use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
+use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::queries::{Queries, Start};
+use super::records::Records;
+use super::{keys, offset};
+use crate::mongo::client::{self, Client, DriverResult, failure};
+use crate::mongo::json::{Style, to_text};
+use crate::mongo::{ID, Namespace, TOLERANCE, tolerates_errors};
+
+/// The BSON that one poll converts. A response has up to 16 MiB.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+const HISTORY_LOST: i32 = 286;
+const STREAM_FATAL: i32 = 280;
+const INVALID_TOKEN: i32 = 260;
+const TOO_LARGE: i32 = 10334;
+
+/// No record precedes the first stored offset. Otherwise a restart would begin later, and leave a gap after them.
+#[derive(PartialEq)]
+enum FirstOffset {
+    Unsent,
+    Sent,
+    Stored,
+}
+
+struct CopyProgress {
+    /// The first one is being read.
+    remaining: VecDeque<Namespace>,
+    after: Timestamp,
+    documents: usize,
+}
+
+pub(super) struct ChangeTask {
+    config: Config,
+    host: Arc<dyn TaskHost>,
+    client: Client,
+    queries: Queries,
+    records: Records,
+    partition: SourcePartition,
+    first_offset: FirstOffset,
+    /// The stream resumes after it.
+    token: RawDocumentBuf,
+    copy: Option<CopyProgress>,
+    cursor: Option<RawBatchCursor>,
+    /// A response, and the number of its events that have been returned.
+    rest: Option<(RawBatch, usize)>,
+    last_heartbeat: Instant,
+}
+
+/// The token after a response's events, and after those that the pipeline has filtered out.
+fn end_token(response: &RawBatch) -> Result<&RawDocument> {
+    let token =
+        response.as_raw_document().get_document("cursor").and_then(|it| it.get_document("postBatchResumeToken"));
+    token.map_err(|_| Error::fatal("the server sends no `postBatchResumeToken`; use MongoDB 4.4 or later"))
+}
+
+/// The token of a start, and the server's current time.
+async fn locate(queries: &Queries, client: &Client, start: Start<'_>) -> Result<(RawDocumentBuf, Timestamp)> {
+    let response = queries.watch(client, start).await.map_err(failure)?.try_next().await.map_err(failure)?;
+    let response = response.ok_or_else(|| Error::failed("the change stream has ended at its start"))?;
+    let time = response.as_raw_document().get_timestamp("operationTime").map_err(Error::failed)?;
+    Ok((end_token(&response)?.to_owned(), time))
+}
+
+impl ChangeTask {
+    pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
+        let config = context.connector.config.clone();
+        let (queries, client) = (Queries::new(&config)?, Client::new(&context.connector).await?);
+        let partition = offset::partition(&config);
+        let stored = context.host.offset(&partition).await?;
+        let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
+        let was_copying = stored.as_ref().is_some_and(|it| it.contains_key(offset::COPY));
+        if was_copying {
+            let outcome = match (keys::copies(&config), &resume) {
+                (false, _) => "stays incomplete",
+                (true, Some(_)) => "starts again, so documents repeat",
+                (true, None) => "starts again; its offset has no token, so deletes since its first start are missing",
+            };
+            config.warnings().warn("startup.mode", format_args!("an interrupted copy {outcome}"));
+        }
+        let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
+        let token = match resume {
+            Some(token) => token,
+            None => locate(&queries, &client, queries.start_time.map_or(Start::Now, Start::At)).await?.0,
+        };
+        let mut copy = None;
+        if keys::copies(&config) && (stored.is_none() || was_copying) {
+            let after = locate(&queries, &client, Start::Now).await?.1;
+            copy = Some(CopyProgress { remaining: queries.namespaces(&client).await?, after, documents: 0 });
+        }
+        let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
+        Ok(ChangeTask {
+            config,
+            host,
+            client,
+            queries,
+            records,
+            partition,
+            first_offset,
+            token,
+            copy,
+            cursor: None,
+            rest: None,
+            last_heartbeat,
+        })
+    }
+
+    fn batch(&self, records: Vec<Record>, id: &RawDocument) -> Result<SourceBatch> {
+        let offset = offset::new(id, self.copy.as_ref().map(|_| &*self.token))?;
+        Ok(SourceBatch { records, offsets: vec![(self.partition.clone(), Some(offset))], ..SourceBatch::default() })
+    }
+
+    /// The next response. `None` after an interruption and at the end of a cursor.
+    async fn read(&mut self) -> DriverResult<Option<RawBatch>> {
+        let copied = self.copy.as_ref().and_then(|it| Some((it.remaining.front()?, it.after)));
+        let mut cursor = match (self.cursor.take(), copied) {
+            (Some(cursor), _) => cursor,
+            (None, Some((namespace, after))) => self.queries.copy(&self.client, namespace, after).await?,
+            (None, None) => self.queries.watch(&self.client, Start::After(&self.token)).await?,
+        };
+        // The cursor keeps its request across an interruption.
+        let response = tokio::select! {
+            response = cursor.try_next() => Some(response?),
+            () = self.host.interrupted() => None,
+        };
+        match (&response, &mut self.copy) {
+            (Some(None), Some(copy)) => drop(copy.remaining.pop_front()),
+            (Some(None), None) => {}
+            _ => self.cursor = Some(cursor),
+        }
+        Ok(response.flatten())
+    }
+
+    /// Converts the events of a response after the first `done`.
+    fn convert(&mut self, response: RawBatch, mut done: usize) -> Result<SourceBatch> {
+        let (mut records, mut bytes, mut last, mut has_more) = (Vec::new(), 0, None, false);
+        for event in response.doc_slices().map_err(failure)?.into_iter().skip(done) {
+            let event =
+                event.ok().and_then(|it| it.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
+            match (bytes < MAX_BATCH_BYTES).then(|| self.records.convert(event, &*self.host)) {
+                Some(Ok(record)) => records.extend(record),
+                Some(Err(error)) if last.is_none() => return Err(error),
+                // The events before an invalid one are delivered first.
+                _ => {
+                    has_more = true;
+                    break;
+                }
+            }
+            (bytes, done, last) = (bytes + event.as_bytes().len(), done + 1, Some(event));
+        }
+        let id = last.map(|event| event.get_document(ID)).transpose();
+        let id = id.map_err(|_| Error::fatal("`pipeline` must keep the `_id` of each event"))?;
+        let batch = match (&mut self.copy, id) {
+            (Some(copy), Some(id)) => {
+                copy.documents += records.len();
+                self.host
+                    .set_detail("copy", json!({"documents": copy.documents, "collections_left": copy.remaining.len()}));
+                self.batch(records, id)
+            }
+            (Some(_), None) => Ok(SourceBatch::default()),
+            (None, Some(id)) => {
+                self.token = id.to_owned();
+                self.batch(records, id)
+            }
+            (None, None) => self.advance(end_token(&response)?),
+        };
+        self.rest = has_more.then_some((response, done));
+        batch
+    }
+
+    /// Moves the offset of a quiet stream, so that its token does not leave the oplog.
+    fn advance(&mut self, token: &RawDocument) -> Result<SourceBatch> {
+        if token.as_bytes() == self.token.as_bytes() {
+            return Ok(SourceBatch::default());
+        }
+        self.token = token.to_owned();
+        let (mut batch, interval) = (self.batch(Vec::new(), token)?, self.config.millis("heartbeat.interval.ms"));
+        if !interval.is_zero() && self.last_heartbeat.elapsed() >= interval {
+            self.last_heartbeat = Instant::now();
+            batch.records.push(self.records.heartbeat(token)?);
+            batch.offsets[0].1.get_or_insert_default().insert("HEARTBEAT".to_owned(), "true".into());
+        }
+        Ok(batch)
+    }
+
+    /// Handles a failed read. After a retriable error, the next poll opens the cursor again.
+    async fn recover(&mut self, error: mongodb::error::Error) -> Result<SourceBatch> {
+        let (code, error) = (client::code(&error), failure(error));
+        let is_lost = code == HISTORY_LOST || (code == STREAM_FATAL && error.message.contains("not found"));
+        let remedy = match code {
+            TOO_LARGE => "an event exceeds 16 MiB; remove fields with `$project` in `pipeline`",
+            _ if is_lost && tolerates_errors(&self.config) => return self.skip_gap(error).await,
+            _ if is_lost => {
+                "the resume token has left the oplog, so changes are lost. Reset the offsets and use \
+                 `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`"
+            }
+            STREAM_FATAL | INVALID_TOKEN => "the stream cannot resume; check `pipeline` and the connector's offset",
+            _ => {
+                if self.copy.is_some() {
+                    self.config.warnings().warn("startup.mode", "a collection is copied again, so documents repeat");
+                }
+                return Err(error);
+            }
+        };
+        Err(Error::fatal(error.context(remedy)))
+    }
+
+    async fn skip_gap(&mut self, error: Error) -> Result<SourceBatch> {
+        let next = locate(&self.queries, &self.client, Start::Now).await?.0;
+        let (from, to) = (to_text(&self.token, Style::Relaxed)?, to_text(&next, Style::Relaxed)?);
+        let reason = "the resume token has left the oplog, and all changes from there until now were skipped";
+        self.config.warnings().warn(TOLERANCE, reason);
+        self.host.skip_at(&from, 1, reason);
+        let notice = json!({"error": error.context(reason).message, "from": from, "to": to});
+        self.token = next;
+        self.batch(Vec::from_iter(self.records.dead_letter(from, notice.to_string())), &self.token)
+    }
+}
+
+#[async_trait]
+impl SourceTask for ChangeTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        if self.first_offset == FirstOffset::Unsent {
+            self.first_offset = FirstOffset::Sent;
+            return Ok(SourceBatch { ticket: Some(0), ..self.batch(Vec::new(), &self.token)? });
+        } else if self.first_offset == FirstOffset::Sent {
+            self.host.interrupted().await;
+            return Ok(SourceBatch::default());
+        } else if let Some((response, done)) = self.rest.take() {
+            return self.convert(response, done);
+        } else if self.copy.take_if(|copy| copy.remaining.is_empty()).is_some() {
+            self.host.set_detail("copy", serde_json::Value::Null);
+            return self.batch(Vec::new(), &self.token);
+        }
+        match self.read().await {
+            Ok(Some(response)) => self.convert(response, 0),
+            Ok(None) => Ok(SourceBatch::default()),
+            Err(error) => self.recover(error).await,
+        }
+    }
+
+    async fn stored(&mut self, _ticket: u64) -> Result<()> {
+        self.first_offset = FirstOffset::Stored;
+        Ok(())
+    }
+}

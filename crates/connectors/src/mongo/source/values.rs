@@ -1,0 +1,113 @@
+//! Converts BSON to a value of a schema. A number that its field cannot hold is an error.
+
+use std::collections::HashMap;
+
+use connect_api::{Bytes, Decimal, Error, Loss, Result, Schema, Struct, Type, Value, json};
+use mongodb::bson::{Decimal128, RawBsonRef, RawDocument};
+
+use crate::mongo::json::Writer;
+
+pub(super) struct Converter {
+    pub writer: Writer,
+    /// A key's schema is meant to select few fields.
+    pub is_key: bool,
+    /// The configuration key of the schema.
+    pub key: String,
+}
+
+pub(super) fn decimal(number: Decimal128) -> Result<Decimal> {
+    number.to_string().parse()
+}
+
+fn members(document: &RawDocument) -> impl Iterator<Item = Result<(&str, RawBsonRef<'_>)>> {
+    document.iter().map(|member| member.map(|(name, value)| (name.as_str(), value)).map_err(Error::data))
+}
+
+/// The value at a path with at least one dot.
+fn nested<'a>(document: &'a RawDocument, path: &str) -> Result<Option<RawBsonRef<'a>>> {
+    let found = path.split_once('.').and_then(|(first, rest)| Some((document.get_document(first).ok()?, rest)));
+    let Some((inner, rest)) = found else { return Ok(None) };
+    inner.get(rest).map_err(Error::data)?.map_or_else(|| nested(inner, rest), |value| Ok(Some(value)))
+}
+
+impl Converter {
+    pub(super) fn convert(&mut self, schema: &Schema, value: RawBsonRef<'_>) -> Result<Value> {
+        use RawBsonRef as B;
+        Ok(match (&schema.kind, value) {
+            (_, B::Null) if schema.optional => Value::Null,
+            (Type::Boolean, B::Boolean(flag)) => flag.into(),
+            (Type::String, B::String(text)) => text.into(),
+            (Type::String, _) => {
+                Loss::AsText.note_if(value == B::Null);
+                let text = self.writer.text(value)?;
+                if text.starts_with('"') { json::parse(&text.to_owned().into())? } else { text.into() }
+            }
+            (Type::Bytes, B::Decimal128(number)) if schema.logical().is_some() => decimal(number)?.into(),
+            (Type::Bytes, B::String(text)) => Bytes::copy_from_slice(text.as_bytes()).into(),
+            (Type::Bytes, B::Binary(binary)) => Bytes::copy_from_slice(binary.bytes).into(),
+            (Type::Bytes, B::Document(document)) => Bytes::copy_from_slice(document.as_bytes()).into(),
+            (Type::Array(item), B::Array(items)) => {
+                let items = items.into_iter().map(|it| self.convert(item, it.map_err(Error::data)?));
+                Value::Array(items.collect::<Result<_>>()?)
+            }
+            (Type::Map(_, item), B::Document(document)) => {
+                let entries =
+                    members(document).map(|it| it.and_then(|it| Ok((it.0.into(), self.convert(item, it.1)?))));
+                Value::Map(entries.collect::<Result<_>>()?)
+            }
+            (Type::Struct(_), B::Document(document)) => self.structure(schema, document)?,
+            (kind, _) => number(schema, value).ok_or_else(|| {
+                Error::data(format!(
+                    "this {:?} does not fit the type {}; change the schema",
+                    value.element_type(),
+                    kind.name()
+                ))
+            })?,
+        })
+    }
+
+    fn structure(&mut self, schema: &Schema, document: &RawDocument) -> Result<Value> {
+        let (mut unused, mut values) = (HashMap::new(), Vec::with_capacity(schema.fields().len()));
+        for member in members(document) {
+            let (name, value) = member?;
+            Loss::DuplicateKey.note_if(unused.insert(name, value).is_some());
+        }
+        for field in schema.fields() {
+            let value = match (unused.remove(&*field.name).or(nested(document, &field.name)?), &field.schema.default) {
+                (Some(value), _) => self.convert(&field.schema, value),
+                (None, Some(default)) => Ok(default.clone()),
+                (None, None) if field.schema.optional => Ok(Value::Null),
+                (None, None) => Err(Error::data("it is missing; make it optional")),
+            };
+            values.push(value.map_err(|error| error.context(format_args!("field `{}`", field.name)))?);
+        }
+        Loss::DroppedField.note_if(!self.is_key && !unused.is_empty());
+        Ok(Struct::new(schema.clone(), values).into())
+    }
+}
+
+fn number(schema: &Schema, value: RawBsonRef<'_>) -> Option<Value> {
+    let integer = match (value, &schema.kind) {
+        (RawBsonRef::Double(number), Type::Float64) => return Some(number.into()),
+        (RawBsonRef::Double(number), Type::Float32) => {
+            return json::float(&connect_api::java_float(number)).map(Value::Float32);
+        }
+        (RawBsonRef::Double(number), _) if number.fract() == 0.0 => i64::try_from(number as i128).ok()?,
+        (RawBsonRef::Int32(number), _) => number.into(),
+        (RawBsonRef::Int64(number), _) => number,
+        (RawBsonRef::DateTime(time), _) => time.timestamp_millis(),
+        (RawBsonRef::Timestamp(it), _) => {
+            Loss::TruncatedTime.note_if(it.increment != 0);
+            i64::from(it.time) * 1000
+        }
+        _ => return None,
+    };
+    match schema.kind {
+        Type::Int32 => integer.try_into().ok().map(Value::Int32),
+        Type::Int64 if schema.logical().is_some() => Some(Value::Timestamp(integer)),
+        Type::Int64 => Some(Value::Int64(integer)),
+        Type::Float32 => json::float(&integer.to_string()).map(Value::Float32),
+        Type::Float64 => json::float(&integer.to_string()).map(Value::Float64),
+        _ => None,
+    }
+}

@@ -1,0 +1,308 @@
+"""Copies generated MongoDB collections through the source and the sink, and kills the worker and the database.
+
+Prints `right` or `WRONG` for each check. With `--long`, the replica set has three members and there are more rounds.
+"""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from pymongo.errors import PyMongoError
+
+from mongo_server import (
+    COMMON,
+    DEPRECATED,
+    PACKAGE,
+    RARE,
+    STRINGS,
+    Generator,
+    Mongod,
+    ReplicaSet,
+    connect,
+    offset,
+    raw,
+    replica_set,
+    stop,
+)
+from servers import HERE, CheckError, Node, Worker, wait_for
+from topics import Reader, create_topic, expect
+
+IS_LONG = os.environ.get("LONG") == "true"
+SEED = int(os.environ.get("SEED") or 1)
+SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+SETTINGS = {**STRINGS, **SESSIONS, **{f"consumer.{key}": value for key, value in SESSIONS.items()},
+            "consumer.isolation.level": "read_committed", "offset.flush.interval.ms": 300,
+            "vltava.task.restart.backoff.ms": 200, "vltava.task.restart.backoff.max.ms": 1000}
+BYTES = {f"{part}.converter": "ByteArrayConverter" for part in ("key", "value")}
+EVENTS = {"change.data.capture.handler": f"{PACKAGE}.sink.cdc.mongodb.ChangeStreamHandler"}
+COPY = {"startup.mode": "copy_existing"}
+
+
+class Rig:
+    def __init__(self, node: Node, mongo: ReplicaSet, worker: Worker) -> None:
+        self.node, self.mongo, self.worker = node, mongo, worker
+
+    def source(self, name: str, collection: str, keys: dict[str, Any]) -> None:
+        """Captures a collection of the database `shop` into the topic `name`."""
+        create_topic(self.node, name)
+        topic = {"topic.namespace.map": json.dumps({"*": name})}
+        self.worker.create(name, self.mongo.connector("Source", "shop", collection) | topic | keys)
+        wait_for(f"the first offset of {name}", lambda: offset(self.worker, name))
+
+    def sink(self, name: str, keys: dict[str, Any]) -> None:
+        """Writes the topic `name` to that collection of the database `copy`."""
+        self.worker.create(f"{name}-sink", self.mongo.connector("Sink", "copy") | {"topics": name} | keys)
+
+    def status(self, name: str) -> str:
+        return json.dumps(self.worker.call("GET", f"/connectors/{name}/status"))
+
+    def wait_for_copy(self, collection: str, name: str) -> None:
+        self.mongo.client.shop[collection].insert_one({"marks": "the end"})
+        expected = self.mongo.dump("shop", collection)
+        try:
+            wait_for(f"the copy {name}", lambda: self.mongo.dump("copy", name) == expected)
+        except CheckError as error:
+            different = set(expected) ^ set(self.mongo.dump("copy", name))
+            statuses = self.worker.call("GET", "/connectors?expand=status")
+            raise CheckError(f"{error}, seed {SEED}: {str(different):.2000} {statuses}") from None
+
+    def values(self, topic: str, count: int) -> list[bytes]:
+        with Reader(self.node, topic) as reader:
+            wait_for(f"{count} records in {topic}", lambda: len(reader.read()) >= count)
+            return [it.value or b"" for it in reader.read_to_end()]
+
+    @contextlib.contextmanager
+    def failing(self, command: str, mode: object, **data: object) -> Iterator[None]:
+        """Makes the server fail a command of the connectors."""
+        admin = self.mongo.client.admin
+        data |= {"failCommands": [command], "appName": "vltava-connect"}
+        admin.command("configureFailPoint", "failCommand", mode=mode, data=data)
+        try:
+            yield
+        finally:
+            admin.command("configureFailPoint", "failCommand", mode="off")
+
+
+@contextlib.contextmanager
+def write_load(generator: Generator, collection: Any) -> Iterator[None]:
+    done = threading.Event()
+
+    def write() -> None:
+        while not done.wait(0.1):
+            with contextlib.suppress(PyMongoError):
+                generator.changes(collection, 6)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
+def copy_equals_the_source_under_kills(rig: Rig) -> None:
+    """It runs the configurations of the manual, and the events in the default JSON and in BSON."""
+    orders, generator = rig.mongo.client.shop.orders, Generator(SEED, COMMON + RARE)
+    orders.insert_one(generator.every_value("copied"))
+    generator.changes(orders, 30)
+    create_topic(rig.node, "mongo.shop.orders", 3)
+    for text in re.findall(r"```json\n(.*?)```", (HERE.parent.parent / "docs/connectors/mongodb.md").read_text(), re.S):
+        example = json.loads(text)
+        rig.worker.create(example["name"], example["config"] | {"connection.uri": rig.mongo.uri})
+    rig.source("json", "orders", COPY)
+    rig.sink("json", EVENTS)
+    rig.source("bson", "orders", COPY | BYTES | {"output.format.key": "bson", "output.format.value": "bson"})
+    rig.sink("bson", EVENTS | BYTES)
+    orders.insert_one(generator.every_value("streamed"))
+    for number in range(10 if IS_LONG else 2):
+        with write_load(generator, orders):
+            time.sleep(0.3 + generator.random.random())
+            victim = rig.mongo.primary() if number % 2 else rig.worker
+            victim.kill()
+            victim.start()
+        rig.mongo.primary()
+        generator.changes(orders, 20)
+        for name in ["orders", "json", "bson"]:
+            rig.wait_for_copy("orders", name)
+
+
+def interrupted_copy_reports_deletes(rig: Rig) -> None:
+    items = rig.mongo.client.shop.items
+    items.insert_many({"_id": it, "old": DEPRECATED} for it in range(20))
+    formatter = {"output.json.formatter": f"{PACKAGE}.source.json.formatter.ExtendedJson"}
+    with rig.failing("getMore", {"skip": 1}, errorCode=43, namespace="shop.items"):
+        rig.source("items", "items", COPY | formatter | {"batch.size": 5})
+        expect(len(rig.values("items", 5)) == 5, "the copy was not interrupted")
+        rig.worker.kill()
+    items.delete_one({"_id": 0})
+    rig.worker.start()
+    rig.sink("items", EVENTS)
+    rig.wait_for_copy("items", "items")
+
+
+def replayed_events_converge(rig: Rig) -> None:
+    """The sink replays from each offset, so an update meets a document whose shape has changed since."""
+    shapes = rig.mongo.client.shop.shapes
+    rig.source("shapes", "shapes", {})
+    shapes.insert_one({"_id": 1, "a": {"b": 1}, "n": 0, "padding": "x" * 200})
+    for update in [{"a.b": 2, "n": 1}, {"a": 5}]:
+        shapes.update_one({"_id": 1}, {"$set": update})
+    rig.sink("shapes", EVENTS)
+    for start in range(3):
+        rig.wait_for_copy("shapes", "shapes")
+        stop(rig.worker, "shapes-sink")
+        entry = {"partition": {"kafka_topic": "shapes", "kafka_partition": 0}, "offset": {"kafka_offset": start}}
+        rig.worker.call("PATCH", "/connectors/shapes-sink/offsets", {"offsets": [entry]})
+        rig.worker.call("PUT", "/connectors/shapes-sink/resume")
+
+
+def stream_continues_after_a_drop(rig: Rig) -> None:
+    dropped = rig.mongo.client.shop.dropped
+    rig.source("all", "dropped", {})
+    rig.source("inserts", "dropped", {"pipeline": "[{$match: {'operationType': /^ins/}}]"})
+    for _ in range(2):
+        dropped.insert_one({})
+        dropped.drop()
+    for topic, expected in [("all", ["insert", "drop"] * 2), ("inserts", ["insert"] * 2)]:
+        found = [json.loads(it)["operationType"] for it in rig.values(topic, len(expected))]
+        expect(found == expected, f"{topic} has {found}")
+
+
+def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:
+    rig.mongo.client.shop.bad.insert_many([{"_id": 1, "u": 1}, {"_id": 2, "u": raw(b"\x02s\0\x02\0\0\0\xff\0")},
+                                           {"_id": 3, "u": 1}, {"_id": 4, "u": 4}])
+    create_topic(rig.node, "queue")
+    tolerant = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "queue"}
+    rig.source("strict", "bad", COPY)
+    rig.worker.wait_for_states("strict", "RUNNING", "FAILED")
+    rig.source("bad", "bad", COPY | tolerant)
+    rig.mongo.client.copy.bad.create_index("u", unique=True)
+    rig.sink("bad", EVENTS)
+    wait_for("the failure of the sink", lambda: "E11000" in rig.status("bad-sink"))
+    rig.worker.call("PATCH", "/connectors/bad-sink/config", tolerant)
+    wait_for("the valid documents", lambda: rig.mongo.client.copy.bad.distinct("_id") == [1, 4])
+    first, second = rig.values("queue", 2)
+    expect(b"\xff" in bytes.fromhex(first.decode()) and json.loads(second)["documentKey"] == {"_id": 3}, "wrong letters")
+
+
+def retry_does_not_duplicate_documents(rig: Rig) -> None:
+    rig.mongo.client.shop.retried.insert_many({"n": it} for it in range(5))
+    rig.source("retried", "retried", COPY | {"publish.full.document.only": True})
+    with rig.failing("update", {"times": 2}, writeConcernError={"code": 64, "errmsg": "timed out"}):
+        rig.sink("retried", {"document.id.strategy.overwrite.existing": True, "max.batch.size": 2})
+        wait_for("the sink's offset", lambda: offset(rig.worker, "retried-sink") == {"kafka_offset": 5})
+    found = sorted(it["n"] for it in rig.mongo.client.copy.retried.find())
+    expect(found == list(range(5)), f"the copy has {found}")
+
+
+def expired_token_stops_the_task_or_goes_to_the_queue(rig: Rig) -> None:
+    client = rig.mongo.client
+    rig.source("quiet", "quiet", {"poll.await.time.ms": 100})
+    first = offset(rig.worker, "quiet")
+    client.shop.other.insert_one({})
+    wait_for("the offset of a quiet collection to move", lambda: offset(rig.worker, "quiet") != first)
+    stop(rig.worker, "quiet")
+    lost = client.shop.command("insert", "quiet", documents=[{"_id": "lost"}])["operationTime"]
+
+    def has_expired() -> bool:
+        client.shop.other.insert_many({"filler": bytes(250_000)} for _ in range(8))
+        client.admin.command("fsync")
+        return bool(client.local["oplog.rs"].find_one()["ts"] > lost)
+
+    wait_for("the truncation of the oplog", has_expired)
+    rig.worker.call("PUT", "/connectors/quiet/resume")
+    rig.worker.wait_for_states("quiet", "RUNNING", "FAILED")
+    expect("has left the oplog" in rig.status("quiet"), rig.status("quiet"))
+    create_topic(rig.node, "gaps")
+    rig.worker.call("PATCH", "/connectors/quiet/config",
+                    {"mongo.errors.tolerance": "all", "mongo.errors.deadletterqueue.topic.name": "gaps"})
+    expect(b"were skipped" in rig.values("gaps", 1)[0], "the queue lacks the gap")
+    wait_for("the warning", lambda: "were skipped" in rig.status("quiet"))
+    client.shop.quiet.insert_one({"_id": "next"})
+    expect(b"next" in rig.values("quiet", 1)[0], "the stream did not continue")
+
+
+def exactly_once_has_each_event_once(rig: Rig) -> None:
+    settings = SETTINGS | {"exactly.once.source.support": "enabled"}
+    once = rig.mongo.client.shop.once
+    with Worker(rig.node.folder, rig.node, "once", settings, "once-worker") as worker:
+        Rig(rig.node, rig.mongo, worker).source("once", "once", {"exactly.once.support": "required", "batch.size": 2})
+        start = rig.mongo.client.shop.command("insert", "once", documents=[{}])["operationTime"]
+        with write_load(Generator(SEED, COMMON), once):
+            for _ in range(5):
+                time.sleep(1)
+                worker.kill()
+                worker.start()
+        with once.watch(start_at_operation_time=start) as stream:
+            expected = [it["_id"] for it in iter(stream.try_next, None)]
+        found = [json.loads(it)["_id"] for it in rig.values("once", len(expected))]
+        expect(found == expected, f"{len(found)} events in place of {len(expected)}")
+
+
+def tls_and_passwords_are_checked(rig: Rig) -> None:
+    folder = rig.node.folder
+    script = """key="-x509 -newkey rsa:2048 -nodes"
+        openssl req $key -subj /CN=ca -keyout ca.key -out ca.pem
+        openssl req $key -subj /CN=db -keyout db.key -out db.crt -CA ca.pem -CAkey ca.key \
+            -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
+        cat db.key db.crt >db.pem
+        openssl pkcs12 -export -in db.pem -out db.p12 -passout pass:store"""
+    subprocess.run(["sh", "-ec", script], cwd=folder, check=True, capture_output=True)
+    with Mongod(folder, "secured", "--auth", "--tlsMode=requireTLS", "--tlsCertificateKeyFile=db.pem",
+                "--tlsCAFile=ca.pem") as server:
+        address, files = f"{server.address}/?tls=true", f"&tlsCAFile={folder}/ca.pem&tlsCertificateKeyFile={folder}/db.pem"
+        with connect(f"mongodb://{address}{files}") as client:
+            client.admin.command("createUser", "app", pwd="hunter2", roles=["root"])
+        stores = {"connection.ssl.truststore": "ca.pem", "connection.ssl.keystore": "db.p12",
+                  "connection.ssl.keystorePassword": "store"}
+        for kind, uri, keys, problem in [
+            ("Sink", f"app:hunter2@{address}{files}&socketTimeoutMS=1", {}, '"error_count": 0'),
+            ("Sink", f"app:hunter2@{address}", stores, '"error_count": 0'),
+            ("Sink", f"app:hunter3@{address}", stores, "check the user"),
+            ("Sink", f"app:hunter2@{address}&serverSelectionTimeoutMS=3000", {}, "UnknownIssuer"),
+            ("Source", f"app:hunter2@{address}", stores, "rs.initiate()"),
+        ]:
+            config = rig.mongo.connector(kind, "a") | keys | {"name": "a", "topics": "a", "connection.uri": f"mongodb://{uri}"}
+            result = rig.worker.call("PUT", f"/connector-plugins/Mongo{kind}Connector/config/validate", config)
+            errors = [error for it in result["configs"] for error in it["value"]["errors"]]
+            expect(problem in json.dumps(result) and "hunter" not in str(errors), f"{uri}: {errors}")
+
+
+CHECKS = [copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
+          stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue, retry_does_not_duplicate_documents,
+          *([exactly_once_has_each_event_once, tls_and_passwords_are_checked] if IS_LONG else []),
+          expired_token_stops_the_task_or_goes_to_the_queue]
+
+
+def main() -> int:
+    failures = 0
+    with (tempfile.TemporaryDirectory(prefix="mongo-") as name,
+          Node(Path(name), {"group.min.session.timeout.ms": 1000}) as node,
+          replica_set(node.folder, "mongod", 3 if IS_LONG else 1, oplog_megabytes=8) as mongo,
+          Worker(node.folder, node, "mongo", SETTINGS) as worker):
+        for check in [it for it in CHECKS if it.__name__.startswith(tuple(sys.argv[1:]) or "")]:
+            try:
+                check(Rig(node, mongo, worker))
+                print("right", check.__name__, flush=True)
+            except Exception:  # noqa: BLE001 - the other checks must still run
+                print("WRONG", check.__name__, traceback.format_exc(), flush=True)
+                failures += 1
+            worker.start()
+            for connector in worker.call("GET", "/connectors"):
+                worker.call("DELETE", f"/connectors/{connector}")
+    return failures
+
+
+if __name__ == "__main__":
+    sys.exit(main())

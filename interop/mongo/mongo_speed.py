@@ -1,0 +1,88 @@
+"""Measures the MongoDB source beside mongo-kafka in Apache's worker, and prints a Markdown table.
+
+Both workers copy one collection, and then read its inserts from the oplog. Each workload runs twice in one process, and
+the first run warms the worker up. CPU time and memory are those of the worker's process.
+"""
+
+import os
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import bson
+from bson import json_util
+
+from mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
+from servers import ApacheWorker, Node, Worker, wait_for
+from speed import APACHE_JVM, FLAT, cpu_seconds, megabytes
+from topics import command, consumer, create_topic, expect, position
+
+DOCUMENTS = int(300_000 * float(os.environ.get("CONNECT_SPEED_SCALE") or 1))
+SIZES = {"small": DOCUMENTS // 10, "large": DOCUMENTS}
+MODES = {"copy_existing": "MongoDB copy, documents", "timestamp": "MongoDB change stream, events"}
+
+
+class Bench:
+    def __init__(self, node: Node, mongo: ReplicaSet) -> None:
+        self.node, self.mongo, self.runs = node, mongo, 0
+        self.start = json_util.dumps(mongo.client.admin.command("ping")["operationTime"])
+        amounts = [bson.Decimal128(f"{it}.25") for it in range(1000)]
+        for collection, count in SIZES.items():
+            mongo.client.bench[collection].insert_many(
+                {"name": f"name {it}", "email": f"user{it}@example.com", "amount": amounts[it % 1000], "active": it % 2 == 0,
+                 "created": bson.DatetimeMS(1_700_000_000_000 + it), "address": {"city": "Praha", "zip": it % 99_999},
+                 "tags": ["new", "web"]} for it in range(count))
+
+    def rate(self, worker: Worker, mode: str, collection: str) -> float:
+        """Records per CPU second."""
+        self.runs += 1
+        name, count = f"run{self.runs}", SIZES[collection]
+        topic = f"{name}.bench.{collection}"
+        create_topic(self.node, topic)
+        config = self.mongo.connector("Source", "bench", collection) | {
+            "topic.prefix": name, "startup.mode": mode, "poll.await.time.ms": 500}
+        if mode == "timestamp":
+            config["startup.mode.timestamp.start.at.operation.time"] = self.start
+        with closing(consumer(self.node)) as reader:
+            def records() -> int:
+                return int(reader.get_watermark_offsets(position(topic, 0), 60)[1])
+
+            started = cpu_seconds(worker)
+            worker.create(name, config)
+            wait_for(f"all records of {topic}", lambda: records() >= count, 300)
+            seconds = cpu_seconds(worker) - started
+            expect_no_failure(worker, name)
+            stop(worker, name)
+            expect(records() == count, f"{worker.name} wrote {records()} records in place of {count}")
+        command(self.node, "topics", "delete", topic)
+        return count / max(seconds, 0.01)
+
+    def measure(self, worker: Worker) -> dict[str, float]:
+        rates = {mode: self.rate(worker, mode, "large") for mode in [*MODES, *MODES]}
+        return rates | {"memory": megabytes(worker, "VmHWM")}
+
+
+def main() -> None:
+    with (tempfile.TemporaryDirectory(prefix="mongo-speed-") as name,
+          Node(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0}, "speed-node") as node,
+          replica_set(Path(name), "speed-mongod") as mongo):
+        bench = Bench(node, mongo)
+        with Worker(node.folder, node, "vltava", STRINGS) as worker:
+            for mode in [*MODES, *MODES]:
+                bench.rate(worker, mode, "small")
+            few, ours = megabytes(worker, "VmHWM"), bench.measure(worker)
+        settings = {**STRINGS, "plugin.path": PLUGINS, "plugin.discovery": "only_scan", "offset.flush.interval.ms": 60_000}
+        with ApacheWorker(node.folder, node, "apache", settings, flags=APACHE_JVM) as worker:
+            theirs = bench.measure(worker)
+    print("| Benchmark | mongo-kafka 2.0.1 | Vltava | Ratio | Target |\n|---|--:|--:|--:|--:|")
+    for mode, title in MODES.items():
+        print(f"| {title} per CPU second | {theirs[mode]:,.0f} | {ours[mode]:,.0f} | {ours[mode] / theirs[mode]:.1f}x | 3x |")
+    peak, many = theirs["memory"], ours["memory"]
+    print(f"| MongoDB source, peak memory, MB | {peak:,.0f} | {many:,.0f} | {peak / many:.1f}x | 10x |\n")
+    print(f"Vltava's peak is {few:.0f} MB for {SIZES['small']:,} documents and {many:.0f} MB for {DOCUMENTS:,}: "
+          f"{many / few:.2f}x, with a target of at most {FLAT}x.\n")
+    print(f"measured, with the record counts of {bench.runs} runs verified")
+
+
+if __name__ == "__main__":
+    main()
