@@ -1,5 +1,6 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
+mod debezium;
 mod digits;
 mod features;
 mod file;
@@ -10,6 +11,7 @@ mod mirror;
 #[cfg(feature = "mongodb")]
 mod mongo;
 mod mqtt;
+mod mysql;
 mod net;
 mod postgres;
 #[cfg(feature = "s3")]
@@ -39,6 +41,8 @@ pub fn all() -> Vec<Arc<dyn Connector>> {
         #[cfg(feature = "mongodb")]
         Arc::new(mongo::MongoSource),
         Arc::new(mqtt::MqttSource),
+        Arc::new(mysql::MARIADB),
+        Arc::new(mysql::MYSQL),
         Arc::new(postgres::PostgresConnector),
         #[cfg(feature = "s3")]
         Arc::new(s3::S3Sink),

@@ -25,6 +25,8 @@ pub(crate) type RowKey = Vec<String>;
 
 pub(crate) const CHUNK_SIZE: &str = "incremental.snapshot.chunk.size";
 pub(crate) const SIGNAL_TABLE: &str = "signal.data.collection";
+/// The detail of the status that says why the next chunk cannot be read.
+pub(crate) const DELAY_DETAIL: &str = "incremental_snapshot_delay";
 const CHANNELS: &str = "signal.enabled.channels";
 
 pub(crate) fn keys() -> Vec<Key> {

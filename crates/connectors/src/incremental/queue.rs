@@ -1,11 +1,11 @@
 //! The tables that wait for an incremental snapshot, and the progress of the first.
 
-use connect_api::{Error, Result, SourceOffset};
+use connect_api::{Error, ErrorKind, Result, SourceOffset, Warnings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::RowKey;
-use super::signal::Request;
+use super::signal::{Action, Request, Signal};
 use super::topic::Position;
 
 /// The key of the source offset whose value is the queue as JSON text.
@@ -116,7 +116,55 @@ impl Queue {
         self.jobs.first()
     }
 
-    pub(crate) fn add(&mut self, signal: &str, jobs: Vec<Job>) -> Result<()> {
+    /// Returns whether the open chunk must be dropped. `captured` lists the tables. An invalid signal gets a warning,
+    /// because failing would stop the stream at it for ever.
+    pub(crate) async fn obey(
+        &mut self,
+        signal: Result<Signal>,
+        captured: impl Future<Output = Result<Vec<String>>>,
+        warnings: &Warnings,
+    ) -> Result<bool> {
+        let (id, outcome) = match signal {
+            Ok(signal) => (signal.id.clone(), self.apply(&signal, captured, warnings).await),
+            Err(error) => (String::new(), Err(error)),
+        };
+        match outcome {
+            Err(error) if error.kind == ErrorKind::Data => {
+                tracing::info!(id, %error, "rejected a signal");
+                warnings.warn("signal (rejected)", &error);
+                self.record(&id, 0, Some(&error.message));
+                Ok(false)
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn apply(
+        &mut self,
+        signal: &Signal,
+        captured: impl Future<Output = Result<Vec<String>>>,
+        warnings: &Warnings,
+    ) -> Result<bool> {
+        if !signal.kind.starts_with("snapshot-window") {
+            let text = signal.data.as_str().or(signal.data["message"].as_str()).filter(|_| signal.kind == "log");
+            tracing::info!(id = signal.id, kind = signal.kind, text, "received a signal");
+        }
+        match signal.action()? {
+            Action::Execute(request) => {
+                if request.is_blocking() {
+                    warnings.warn("signal (blocking)", "a blocking snapshot runs as an incremental one");
+                }
+                return self.add(&signal.id, request.jobs(&captured.await?)?).map(|()| false);
+            }
+            Action::Stop(request) => self.stop(&request)?,
+            Action::Pause => self.is_paused = self.current().is_some(),
+            Action::Resume => self.is_paused = false,
+            Action::Nothing => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn add(&mut self, signal: &str, jobs: Vec<Job>) -> Result<()> {
         let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: shorten(signal), ..job }).collect();
         if json!([self.jobs, jobs]).to_string().len() > MAX_JOBS_BYTES {
             return Err(Error::data("too many tables would wait for a snapshot; request fewer at a time"));

@@ -11,16 +11,15 @@ use super::chunks::{Chunk, Reader, row_key};
 use super::events::{INCREMENTAL, Source, now_us};
 use super::offset::Offset;
 use super::pgoutput::{Cell, Change};
+use super::publication;
 use super::table::Table;
 use super::visibility::Streamed;
-use crate::incremental::{Action, Job, Progress, RowKey, Signal};
+use crate::incremental::{DELAY_DETAIL, Job, Progress, RowKey, Signal};
 
 /// The stream pauses for these times until its last transactions are visible.
 const VISIBILITY_WAITS_MS: [u64; 5] = [1, 4, 15, 60, 200];
 const MAX_RESTARTS: u32 = 3;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// The detail of the status that says why the next chunk cannot be read.
-const DELAY_DETAIL: &str = "incremental_snapshot_delay";
 
 pub(super) struct Backfill {
     streamed: Streamed,
@@ -41,43 +40,13 @@ impl Backfill {
         self.streamed.push(xid);
     }
 
-    /// An invalid signal gets a warning. Failing would stop the stream at it for ever.
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
-        let (id, outcome) = match signal {
-            Ok(signal) => (signal.id.clone(), self.apply(capture, &signal).await),
-            Err(error) => (String::new(), Err(error)),
-        };
-        match outcome {
-            Err(error) if error.kind == ErrorKind::Data => {
-                tracing::info!(id, %error, "rejected a signal");
-                capture.settings.warn("signal", "rejected", &error);
-                capture.queue_mut().record(&id, 0, Some(&error.message));
-                Ok(())
-            }
-            outcome => outcome,
+        let (catalog, settings) = (capture.catalog.clone(), capture.settings.clone());
+        let captured = async { Ok(publication::streamed(&catalog, &settings).await?.iter().map(Listed::id).collect()) };
+        if capture.queue_mut().obey(signal, captured, settings.config.warnings()).await? {
+            (self.reader, self.chunk) = (None, None);
+            capture.host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         }
-    }
-
-    async fn apply(&mut self, capture: &mut Capture, signal: &Signal) -> Result<()> {
-        if !signal.kind.starts_with("snapshot-window") {
-            let text = signal.data.as_str().or(signal.data["message"].as_str()).filter(|_| signal.kind == "log");
-            tracing::info!(id = signal.id, kind = signal.kind, text, "received a signal");
-        }
-        match signal.action()? {
-            Action::Execute(request) => {
-                if request.is_blocking() {
-                    capture.settings.warn("signal", "blocking", "a blocking snapshot runs as an incremental one");
-                }
-                let captured: Vec<String> = capture.tables().await?.iter().map(Listed::id).collect();
-                return capture.queue_mut().add(&signal.id, request.jobs(&captured)?);
-            }
-            Action::Stop(request) => capture.queue_mut().stop(&request)?,
-            Action::Pause => capture.queue_mut().is_paused = capture.queue().current().is_some(),
-            Action::Resume => capture.queue_mut().is_paused = false,
-            Action::Nothing => return Ok(()),
-        }
-        (self.reader, self.chunk) = (None, None);
-        capture.host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use connect_api::{Error, Result, SourceBatch, TaskHost};
+use connect_api::{ConfigError, Error, Result, SourceBatch, TaskHost};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -14,21 +14,14 @@ use super::offset::{self, Lsn, Offset, Progress};
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
-use super::topics::Topics;
-use super::{drift, guard, publication, signals, slot, types};
+use super::{drift, guard, publication, signals, slot};
+use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
+use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
 use crate::incremental::{self, Queue};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
-
-/// A batch ends after this much input.
-const MAX_BATCH_BYTES: usize = 1 << 20;
-/// A record takes about 2 KB of memory besides its text, so this limit applies also if `max.batch.size` is larger.
-/// Three batches exist at once, and over time the allocator keeps that much for each thread that has run the task.
-const MAX_BATCH_RECORDS: usize = 256;
-/// The limit where each batch costs a transaction.
-const MAX_TRANSACTIONAL_BATCH_RECORDS: usize = 1024;
 
 /// How a task starts.
 pub(super) enum Start {
@@ -57,7 +50,6 @@ pub(super) struct Capture {
     queue: Queue,
     queue_text: Option<String>,
     has_queue_changed: bool,
-    run_id: String,
     topics: Topics,
     max_records: usize,
     last_offset: Option<Offset>,
@@ -73,13 +65,9 @@ impl Capture {
         batches: mpsc::Sender<Result<SourceBatch>>,
         is_transactional: bool,
     ) -> Result<Capture> {
-        let mut random = [0; 16];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
-        let run_id = types::uuid(random, 4);
-        let max_records = if is_transactional { MAX_TRANSACTIONAL_BATCH_RECORDS } else { MAX_BATCH_RECORDS };
         Ok(Capture {
-            events: Events::new(&settings, &run_id, host.clone(), is_transactional),
-            max_records: settings.config.count("max.batch.size").min(max_records),
+            events: Events::new(&settings, host.clone(), is_transactional)?,
+            max_records: max_batch_records(&settings.config, is_transactional),
             batch_bytes: 0,
             last_flush: Instant::now(),
             fingerprint: None,
@@ -93,7 +81,6 @@ impl Capture {
             catalog,
             host,
             stored,
-            run_id,
             batches,
         })
     }
@@ -141,7 +128,7 @@ impl Capture {
             return self.stream(offset, last_commit).await;
         }
         self.set_phase("creating a temporary slot");
-        let exported = slot::export_now(&self.settings, &self.run_id).await?;
+        let exported = slot::export_now(&self.settings, &self.events.run_id).await?;
         let snapshot = Snapshot::open(self, Some(exported), offset.snapshot.clone().unwrap_or_default()).await?;
         let mut backlog = Backlog { end: snapshot.lsn, unread: Unread::default() };
         if let Some(progress) = &mut offset.snapshot {
@@ -177,7 +164,7 @@ impl Capture {
             self.catalog.execute(&statement).await.map_err(|error| error.context(context))?;
         }
         let tables = self.tables().await?;
-        self.topics.add_all(&tables, &self.settings)?;
+        add_topics(&mut self.topics, &tables, &self.settings)?;
         if self.catalog.value("SELECT current_setting('synchronous_standby_names') LIKE '%*%'").await? {
             let message = "`*` in synchronous_standby_names matches this connector, so commits may wait for it; list \
                 the standbys by name";
@@ -213,8 +200,8 @@ impl Capture {
     }
 
     pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
-        self.topics.add(definition.oid, &definition.schema, &definition.name, &self.settings)?;
-        Table::new(definition, &self.settings, &self.events.schemas)
+        self.topics.add(Some(definition.oid), &definition.schema, &definition.name, &self.settings.config)?;
+        Table::new(definition, &self.settings, &self.events)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -249,4 +236,8 @@ impl Capture {
         (self.last_offset, self.last_flush) = (Some(offset.clone()), Instant::now());
         Ok(())
     }
+}
+
+pub(super) fn add_topics(topics: &mut Topics, tables: &[Listed], settings: &Settings) -> Result<(), ConfigError> {
+    tables.iter().try_for_each(|table| topics.add(Some(table.oid), &table.schema, &table.name, &settings.config))
 }

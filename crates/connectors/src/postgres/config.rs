@@ -6,29 +6,21 @@ use std::time::Duration;
 use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType};
 
 use super::connection::{Endpoint, SSL_MODES, Tls};
-use super::selection::Selection;
 use super::types::Modes;
+use crate::debezium::keys::{self, capture_keys, choice, flag, number, record_keys, selection_keys, text};
+use crate::debezium::selection::Selection;
 use crate::incremental;
 use crate::net::{ConfiguredFile, TlsFiles};
 
-/// Keys of Debezium that change the results and are not supported, with the values that change nothing.
-const UNSUPPORTED: &[(&str, &[&str])] = &[
-    ("column.propagate.source.type", &[]),
+pub(super) const UNSUPPORTED: keys::Unsupported = &[
     ("converters", &[]),
-    ("database.initial.statements", &[]),
     ("database.sslfactory", &[]),
-    ("datatype.propagate.source.type", &[]),
     ("flush.lsn.source", &["true"]),
-    ("include.schema.comments", &["false"]),
     ("lsn.flush.mode", &["connector", "connector_and_driver"]),
-    ("notification.enabled.channels", &["log", "jmx"]),
-    ("post.processors", &[]),
     ("slot.stream.params", &[]),
-    ("snapshot.query.mode", &["select_all"]),
     ("sourceinfo.struct.maker", &["io.debezium.connector.postgresql.PostgresSourceInfoStructMaker"]),
     ("table.ignore.builtin", &["true"]),
     ("topic.naming.strategy", &["io.debezium.schema.SchemaTopicNamingStrategy"]),
-    ("transaction.metadata.factory", &["io.debezium.pipeline.txmetadata.DefaultTransactionMetadataFactory"]),
     ("xmin.fetch.interval.ms", &["0"]),
 ];
 
@@ -37,51 +29,26 @@ const TUNING: &str = "max.queue.size max.queue.size.in.bytes poll.interval.ms sn
     snapshot.delay.ms snapshot.lock.timeout.ms status.update.interval.ms slot.max.retries slot.retry.delay.ms \
     database.tcpKeepAlive";
 
-fn text(name: &str, doc: &str) -> Key {
-    Key::new(name, KeyType::String, doc)
-}
-
-fn flag(name: &str, default: &str, doc: &str) -> Key {
-    Key::new(name, KeyType::Boolean, doc).default(default)
-}
-
-/// The first choice is the default.
-fn choice(name: &str, choices: &[&str], doc: &str) -> Key {
-    text(name, doc).one_of(choices).default(choices[0])
-}
-
-fn number(name: &str, default: &str, range: std::ops::RangeInclusive<i64>, doc: &str) -> Key {
-    Key::new(name, KeyType::Int, doc).default(default).within(range)
-}
-
 pub(super) fn keys() -> Vec<Key> {
-    let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
-    let tuning = TUNING.split(' ').map(|name| ignored(name, "it tunes Debezium's implementation")).collect();
+    let tuning = keys::ignored(TUNING, "it tunes Debezium's implementation");
+    let lists = [
+        ("schema", "schema names"),
+        ("table", "`SCHEMA.TABLE`"),
+        ("column", "`SCHEMA.TABLE.COLUMN`"),
+        ("message.prefix", "the prefixes of logical decoding messages"),
+    ];
     let signals = incremental::keys();
-    [connection_keys(), replication_keys(), selection_keys(), record_keys(), type_keys(), tuning, signals].concat()
-}
-
-/// The keys that are read without a definition.
-pub(super) fn other_keys() -> Vec<&'static str> {
-    let own =
-        ["column.mask.with.*", "column.mask.hash.*", "column.truncate.to.*", "snapshot.select.statement.overrides.*"];
-    UNSUPPORTED.iter().map(|(key, _)| *key).chain(own).chain(["signal.consumer.*"]).collect()
-}
-
-pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
-    const OVERRIDES: &str = "snapshot.select.statement.overrides";
-    let (listed, queries) = (config.list(OVERRIDES), config.with_prefix(&format!("{OVERRIDES}.")));
-    let mut found = incremental::ineffective(config);
-    for table in queries.keys().filter(|table| !listed.contains(&table.as_str())) {
-        found.push(ConfigError::new(format!("{OVERRIDES}.{table}"), format!("`{OVERRIDES}` does not list the table")));
-    }
-    if let Some(table) = listed.iter().find(|table| !queries.contains_key(**table)) {
-        found.push(ConfigError::new(OVERRIDES, format!("`{OVERRIDES}.{table}` is not set")));
-    }
-    if config.count("heartbeat.interval.ms") == 0 {
-        found.push(ConfigError::new("heartbeat.action.query", "it needs `heartbeat.interval.ms`"));
-    }
-    found
+    [
+        connection_keys(),
+        replication_keys(),
+        capture_keys(),
+        selection_keys(&lists),
+        record_keys(),
+        type_keys(),
+        tuning,
+        signals,
+    ]
+    .concat()
 }
 
 fn connection_keys() -> Vec<Key> {
@@ -130,50 +97,6 @@ fn replication_keys() -> Vec<Key> {
             &["initial", "always", "initial_only", "no_data", "never", "when_needed"],
             "When the connector reads the existing rows.",
         ),
-        text("snapshot.select.statement.overrides", "Tables whose snapshot query is in this key plus `.SCHEMA.TABLE`."),
-        number("max.batch.size", "2048", 1..=i32::MAX.into(), "The most changes in one batch."),
-        number("heartbeat.interval.ms", "0", 0..=i32::MAX.into(), "The time between heartbeat records. 0 means none."),
-        text("heartbeat.action.query", "A statement to run with each heartbeat."),
-    ]
-}
-
-fn selection_keys() -> Vec<Key> {
-    let lists = [
-        ("schema", "schema names"),
-        ("table", "`SCHEMA.TABLE`"),
-        ("column", "`SCHEMA.TABLE.COLUMN`"),
-        ("message.prefix", "the prefixes of logical decoding messages"),
-    ];
-    let mut keys = vec![
-        text("snapshot.include.collection.list", "Patterns for `SCHEMA.TABLE`. Snapshots read only these tables."),
-        text("message.key.columns", "Key columns as `SCHEMA.TABLE:COLUMN,COLUMN;…`. The default is the primary key."),
-    ];
-    for (kind, names) in lists {
-        let include = text(&format!("{kind}.include.list"), &format!("Patterns for {names} to capture."));
-        let exclude = text(&format!("{kind}.exclude.list"), &format!("Patterns for {names} to leave out."));
-        keys.extend([include.alias(&format!("{kind}.whitelist")), exclude.alias(&format!("{kind}.blacklist"))]);
-    }
-    keys
-}
-
-fn record_keys() -> Vec<Key> {
-    vec![
-        text("topic.prefix", "The first part of all topic names. It also identifies the offsets.")
-            .required()
-            .alias("database.server.name"),
-        text("topic.delimiter", "The text between the parts of a topic name.").default("."),
-        text("topic.transaction", "The last part of the transaction topic's name.").default("transaction"),
-        text("topic.heartbeat.prefix", "The first part of the heartbeat topic's name.").default("__debezium-heartbeat"),
-        text("topic.heartbeat.name", "The whole name of the heartbeat topic."),
-        Key::new("skipped.operations", KeyType::List, "The operations to leave out.")
-            .one_of(&["c", "u", "d", "t", "none"])
-            .default("t"),
-        flag("tombstones.on.delete", "true", "Writes a tombstone after each delete."),
-        flag("skip.messages.without.change", "false", "Leaves out updates that change no captured column."),
-        flag("provide.transaction.metadata", "false", "Writes BEGIN and END records, and numbers the changes."),
-        flag("extended.headers.enabled", "true", "Adds the `__debezium.context` headers."),
-        choice("schema.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in schema names."),
-        choice("field.name.adjustment.mode", &["none", "avro"], "Replaces what Avro forbids in field names."),
     ]
 }
 
@@ -192,11 +115,7 @@ fn type_keys() -> Vec<Key> {
         flag("include.unknown.datatypes", "false", "Includes columns of other types, as the bytes of their text."),
         text("unavailable.value.placeholder", "Stands for a TOAST value that an update did not change.")
             .default("__debezium_unavailable_value"),
-        choice(
-            "event.converting.failure.handling.mode",
-            &["warn", "fail", "skip"],
-            "Whether a value that does not fit its schema fails the task or becomes null.",
-        ),
+        keys::failure_key(),
     ]
 }
 
@@ -215,8 +134,8 @@ impl Settings {
     pub(super) async fn load(context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
         check_names(config)?;
-        check_supported(config)?;
-        let (selection, modes) = (Selection::new(config)?, Modes::new(config)?);
+        keys::check_supported(config, UNSUPPORTED)?;
+        let (selection, modes) = (Selection::new(config, "schema")?, Modes::new(config)?);
         // PostgreSQL keeps 63 printable ASCII characters.
         let application = format!("Vltava {}", context.name.escape_default()).chars().take(63).collect();
         let (endpoint, signal_table) = (endpoint(context).await?, incremental::signal_table(config));
@@ -262,15 +181,8 @@ impl Settings {
 
     /// The user's snapshot query for `SCHEMA.TABLE`.
     pub(super) fn snapshot_query(&self, table: &str) -> Option<&str> {
-        let listed = self.config.list("snapshot.select.statement.overrides");
-        let name = listed.into_iter().find(|name| name.replace('"', "") == table)?;
-        let query = self.config.get(&format!("snapshot.select.statement.overrides.{name}"))?;
-        Some(query.trim().trim_end_matches(';'))
+        keys::snapshot_query(&self.config, table)
     }
-}
-
-pub(super) fn is_topic_character(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || "._-".contains(letter)
 }
 
 fn check_names(config: &Config) -> Result<(), ConfigError> {
@@ -282,23 +194,7 @@ fn check_names(config: &Config) -> Result<(), ConfigError> {
     if !(1..=63).contains(&config.text("publication.name").len()) {
         return Err(ConfigError::new("publication.name", "use a name of 1 to 63 bytes"));
     }
-    let topic_keys =
-        ["topic.prefix", "topic.delimiter", "topic.transaction", "topic.heartbeat.prefix", "topic.heartbeat.name"];
-    match topic_keys.into_iter().find(|key| !config.text(key).chars().all(is_topic_character)) {
-        Some(key) => Err(ConfigError::new(key, "use only letters, digits, dots, hyphens and underscores")),
-        None => Ok(()),
-    }
-}
-
-fn check_supported(config: &Config) -> Result<(), ConfigError> {
-    for (key, harmless) in UNSUPPORTED {
-        if config.get(key).is_some_and(|value| !harmless.iter().any(|it| it.eq_ignore_ascii_case(value.trim()))) {
-            let message =
-                "this setting of Debezium is not supported; remove the key, or run Debezium on Apache's worker";
-            return Err(ConfigError::new(*key, message));
-        }
-    }
-    Ok(())
+    keys::check_topic_names(config)
 }
 
 async fn endpoint(context: &ConnectorContext) -> Result<Endpoint, ConfigError> {

@@ -21,14 +21,14 @@ use crate::net::{self, TlsFiles, Verify};
 pub(crate) const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 
 /// The limit on connecting, the TLS handshake and authentication together.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The idle time before the first TCP keepalive probe, and between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const NO_TLS: &str = "the server does not support TLS";
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// A socket with or without TLS.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
 
@@ -129,7 +129,7 @@ impl Endpoint {
         let attempts = async {
             let mut reasons = Vec::new();
             for tls in &self.tls.attempts {
-                let tcp = self.tcp().await.map_err(ConnectError::new)?;
+                let tcp = tcp(self.bare_host(), self.port).await.map_err(ConnectError::new)?;
                 let started = match self.secure(tcp, tls.clone()).await {
                     Ok(socket) => start(socket).await,
                     Err(error) => Err(ConnectError::new(error)),
@@ -159,14 +159,6 @@ impl Endpoint {
         self.host.trim_matches(['[', ']'])
     }
 
-    async fn tcp(&self) -> io::Result<TcpStream> {
-        let tcp = TcpStream::connect((self.bare_host(), self.port)).await?;
-        tcp.set_nodelay(true)?;
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
-        SockRef::from(&tcp).set_tcp_keepalive(&keepalive)?;
-        Ok(tcp)
-    }
-
     async fn secure(&self, mut tcp: TcpStream, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Socket>> {
         let Some(config) = tls else { return Ok(Box::new(tcp)) };
         tcp.write_all(&SSL_REQUEST).await?;
@@ -176,6 +168,14 @@ impl Endpoint {
         let name = ServerName::try_from(self.bare_host().to_owned()).map_err(io::Error::other)?;
         Ok(Box::new(TlsConnector::from(config).connect(name, tcp).await?))
     }
+}
+
+pub(crate) async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let tcp = TcpStream::connect((host, port)).await?;
+    tcp.set_nodelay(true)?;
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    SockRef::from(&tcp).set_tcp_keepalive(&keepalive)?;
+    Ok(tcp)
 }
 
 /// The server's message with its SQLSTATE, or the driver's message with its cause.

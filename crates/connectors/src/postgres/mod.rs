@@ -22,14 +22,12 @@ mod offset;
 mod pgoutput;
 mod publication;
 mod replication;
-mod selection;
 mod signals;
 mod slot;
 mod snapshot;
 mod stream;
 mod table;
 mod task;
-mod topics;
 mod types;
 mod visibility;
 mod wire;
@@ -40,6 +38,8 @@ use connect_api::{
 };
 use tokio_postgres::error::SqlState;
 
+use crate::debezium::keys;
+use crate::debezium::topics::Topics;
 use crate::incremental::{Queue, Signal};
 use catalog::Catalog;
 use config::Settings;
@@ -55,7 +55,7 @@ pub(crate) struct PostgresConnector;
 #[async_trait]
 impl Connector for PostgresConnector {
     fn description(&self) -> Description {
-        Description::new(CLASS, &["postgres"], config::keys()).also_reads(&config::other_keys())
+        Description::new(CLASS, &["postgres"], config::keys()).also_reads(&keys::other_keys(config::UNSUPPORTED))
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -71,7 +71,7 @@ impl Connector for PostgresConnector {
     }
 
     fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
-        config::ineffective(config)
+        keys::ineffective(config)
     }
 
     fn supports_exactly_once(&self, _config: &Config) -> bool {
@@ -136,7 +136,7 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
         return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
     }
     let tables = publication::captured(&catalog.tables().await?, settings)?;
-    if let Err(error) = topics::Topics::default().add_all(&tables, settings) {
+    if let Err(error) = capture::add_topics(&mut Topics::default(), &tables, settings) {
         return Ok(vec![error]);
     }
     if !settings.streams() {

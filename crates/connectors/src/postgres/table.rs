@@ -4,16 +4,16 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value, avro_name};
+use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
-use super::events::Schemas;
 use super::pgoutput::Cell;
 use super::publication::PARTIAL_KEY;
-use super::selection::Mask;
-use super::topics::topic;
 use super::types::{self, Codec, SqlType};
+use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
+use crate::debezium::selection::Mask;
+use crate::debezium::topics::topic;
 
 const UNFIT: &str = "does not fit its schema, as with NaN in a decimal or an array of several dimensions; change the \
     type's handling mode, or exclude the column";
@@ -66,14 +66,11 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Schemas) -> Result<Table> {
+    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, schemas: &Envelopes) -> Result<Table> {
         let (config, selection) = (&settings.config, &settings.selection);
         let id = format!("{}.{}", definition.schema, definition.name);
-        let topic = topic(&definition.schema, &definition.name, settings);
-        let schema_name = |suffix: &str| {
-            let name = format!("{topic}.{suffix}");
-            if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name }
-        };
+        let topic = topic(&definition.schema, &definition.name, config);
+        let schema_name = |suffix: &str| schema_name(config, &topic, suffix);
         let names: Vec<String> = definition.columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
         let convert =
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
@@ -250,13 +247,8 @@ fn configured_key(id: &str, definition: &Definition, names: &[String], settings:
 
 impl Fields {
     fn new(name: String, is_optional: bool, conversions: Vec<Conversion>) -> Result<Fields> {
-        let schema = Schema::structure(conversions.iter().map(|conversion| conversion.field.clone()));
-        let mut names = schema.fields().iter().map(|field| &field.name).enumerate();
-        if let Some((_, field)) = names.find(|(index, field)| schema.field_index(field) != Some(*index)) {
-            let remedy = "exclude one, or set `field.name.adjustment.mode=none`";
-            return Err(Error::fatal(format!("two columns would share the field `{field}` of {name}; {remedy}")));
-        }
-        Ok(Fields { schema: schema.named(name).with_optional(is_optional), conversions })
+        let schema = row_schema(name, conversions.iter().map(|conversion| conversion.field.clone()))?;
+        Ok(Fields { schema: schema.with_optional(is_optional), conversions })
     }
 }
 
@@ -287,8 +279,7 @@ impl Conversion {
         });
         let absent = if column.is_optional { Value::Null } else { default.unwrap_or_else(|| codec.zero(&schema)) };
         let placeholder = codec.placeholder(&schema, &settings.modes);
-        let is_avro = settings.config.text("field.name.adjustment.mode") == "avro";
-        let field = Field::new(if is_avro { avro_name(&column.name, "_") } else { column.name.clone() }, schema);
+        let field = Field::new(field_name(&settings.config, &column.name), schema);
         Some(Conversion {
             checks_loss: AtomicBool::new(codec.may_lose()),
             is_required: !column.is_optional,

@@ -6,17 +6,15 @@ mod geometry;
 mod numeric;
 mod temporal;
 
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use connect_api::{Bytes, Config, ConfigError, Schema, Text, Type, Value};
 use md5::{Digest, Md5};
 
-pub(super) use collections::sort_as_java_hash_map;
 use geometry::Shape;
 use numeric::Numeric;
 use temporal::Temporal;
 
-use crate::hex::{hex, unhex};
+use crate::debezium::values::{Binary, enum_schema, semantic, uuid};
+use crate::hex::unhex;
 
 /// A column's type, with domains resolved to their base type.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,12 +51,7 @@ impl Modes {
         Ok(Modes {
             decimal: config.text("decimal.handling.mode").to_owned(),
             time: config.text("time.precision.mode").to_owned(),
-            binary: match config.text("binary.handling.mode") {
-                "base64" => Binary::Base64,
-                "base64-url-safe" => Binary::Base64Url,
-                "hex" => Binary::Hex,
-                _ => Binary::Bytes,
-            },
+            binary: Binary::of(config),
             is_interval_text: config.text("interval.handling.mode") == "string",
             is_hstore_map: config.text("hstore.handling.mode") == "map",
             includes_unknown: config.flag("include.unknown.datatypes"),
@@ -66,30 +59,6 @@ impl Modes {
             server_money_digits: 2,
             placeholder: placeholder.into(),
         })
-    }
-}
-
-/// The representation of bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Binary {
-    Bytes,
-    Base64,
-    Base64Url,
-    Hex,
-}
-
-impl Binary {
-    pub(super) fn schema(self) -> Schema {
-        Schema::of(if self == Binary::Bytes { Type::Bytes } else { Type::String })
-    }
-
-    pub(super) fn value(self, bytes: Bytes) -> Value {
-        match self {
-            Binary::Bytes => bytes.into(),
-            Binary::Base64 => STANDARD.encode(bytes).into(),
-            Binary::Base64Url => URL_SAFE.encode(bytes).into(),
-            Binary::Hex => hex(&bytes).into(),
-        }
     }
 }
 
@@ -113,15 +82,6 @@ pub(super) enum Codec {
     Array(Box<Codec>),
     Vector(Box<Codec>),
     SparseVector,
-}
-
-/// A schema of version 1 with the name `io.debezium.NAME`.
-fn semantic(kind: Type, name: &str) -> Schema {
-    Schema::of(kind).named(format!("io.debezium.{name}")).with_version(1)
-}
-
-pub(super) fn enum_schema(allowed: &str) -> Schema {
-    semantic(Type::String, "data.Enum").with_parameter("allowed", allowed)
 }
 
 /// The codec and schema of a column, or `None` if records leave it out. `modifier` is `pg_attribute.atttypmod`.
@@ -274,11 +234,4 @@ impl Codec {
 fn bits(text: &str) -> Value {
     let byte = |digits: &[u8]| digits.iter().fold(0, |byte, digit| byte << 1 | digit & 1);
     Value::Bytes(text.trim_start_matches('0').as_bytes().rchunks(8).map(byte).collect())
-}
-
-/// The text of a UUID of this version.
-pub(super) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
-    bytes[6] = bytes[6] & 0x0f | version << 4;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-")
 }

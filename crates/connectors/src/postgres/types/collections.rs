@@ -6,6 +6,7 @@ use connect_api::{Field, Schema, Struct, Text, Type, Value};
 use serde_json::json;
 
 use super::{Codec, semantic};
+use crate::debezium::values::sort_as_java_hash_map;
 
 type Entries = Vec<(String, Option<String>)>;
 
@@ -82,15 +83,6 @@ pub(super) fn hstore_value(mut entries: Entries, schema: &Schema) -> Value {
     }
     let members: Vec<String> = entries.iter().map(|(key, value)| format!("{}:{}", json!(key), json!(value))).collect();
     format!("{{{}}}", members.join(",")).into()
-}
-
-/// Orders entries as Java's `HashMap` iterates over them, which decides the text of Debezium's records.
-pub(in crate::postgres) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
-    let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
-    entries.sort_by_cached_key(|(key, _)| {
-        let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-        (hash ^ hash >> 16) as usize % buckets
-    });
 }
 
 pub(super) fn sparse_vector_schema() -> Schema {

@@ -3,7 +3,8 @@
 use bytes::BufMut;
 use connect_api::{Field, Schema, Struct, Type, Value};
 
-use super::{Codec, semantic};
+use super::Codec;
+use crate::debezium::values::{geometry_schema, optional, point_schema, required, shape_schema};
 use crate::hex::unhex;
 
 const WKB_POINT: u32 = 1;
@@ -26,33 +27,25 @@ pub(in crate::postgres) enum Shape {
 
 pub(super) fn map(name: &str) -> Option<(Codec, Schema)> {
     let number = |name| Field::new(name, Schema::of(Type::Float64));
-    let wkb = |optional| Field::new("wkb", Schema::of(Type::Bytes).with_optional(optional));
-    let srid = || Field::new("srid", Schema::of(Type::Int32).with_optional(true));
-    let named = |name: &str, doc: &str, fields| {
-        semantic(Type::Struct(fields), &format!("data.geometry.{name}")).with(|parts| parts.doc = Some(doc.into()))
-    };
-    let point = || named("Point", "Geometry (POINT)", vec![number("x"), number("y"), wkb(true), srid()]);
-    let geometry = || {
-        let extensions = Schema::of(Type::Map(Schema::of(Type::String), Schema::of(Type::String))).with_optional(true);
-        let fields = vec![wkb(false), srid(), Field::new("extensions", extensions)];
-        named("Geometry", "Geometry", fields).with_version(2).with_optional(true)
-    };
     let (shape, schema) = match name {
-        "point" => (Shape::Point, point()),
+        "point" => (Shape::Point, point_schema()),
         "line" => {
             let fields = vec![number("a"), number("b"), number("c")];
-            (Shape::Line, named("Line", "Geometry (LINE)", fields).with_optional(true))
+            (Shape::Line, shape_schema("Line", "Geometry (LINE)", fields).with_optional(true))
         }
         "circle" => {
-            let fields = vec![Field::new("center", point()), number("radius")];
-            (Shape::Circle, named("Circle", "Geometry (CIRCLE)", fields).with_optional(true))
+            let fields = vec![Field::new("center", point_schema()), number("radius")];
+            (Shape::Circle, shape_schema("Circle", "Geometry (CIRCLE)", fields).with_optional(true))
         }
-        "box" => (Shape::Box, geometry()),
-        "lseg" => (Shape::Segment, geometry()),
-        "path" => (Shape::Path, geometry()),
-        "polygon" => (Shape::Polygon, geometry()),
-        "geometry" => (Shape::Postgis, geometry()),
-        "geography" => (Shape::Postgis, named("Geography", "Geography", vec![wkb(false), srid()])),
+        "box" => (Shape::Box, geometry_schema()),
+        "lseg" => (Shape::Segment, geometry_schema()),
+        "path" => (Shape::Path, geometry_schema()),
+        "polygon" => (Shape::Polygon, geometry_schema()),
+        "geometry" => (Shape::Postgis, geometry_schema()),
+        "geography" => (
+            Shape::Postgis,
+            shape_schema("Geography", "Geography", vec![required("wkb", Type::Bytes), optional("srid", Type::Int32)]),
+        ),
         _ => return None,
     };
     Some((Codec::Shape(shape), schema))

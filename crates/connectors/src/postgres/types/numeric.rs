@@ -1,12 +1,10 @@
 //! `numeric` and `money`.
 
-use connect_api::{Bytes, Decimal, Field, Logical, Schema, Struct, Text, Type, Value};
+use connect_api::{Field, Logical, Schema, Struct, Text, Type, Value};
 
 use super::{Codec, Modes, semantic};
+use crate::debezium::values::{decimal, small};
 use crate::digits;
-
-/// The most digits that always fit an `i128`.
-const MAX_SMALL_DIGITS: usize = 38;
 
 #[derive(Clone, Debug)]
 pub(in crate::postgres) struct Numeric {
@@ -111,24 +109,6 @@ impl Numeric {
         }
         Some(small(if text.contains(['-', '(']) { -units } else { units }, scale)?.to_string())
     }
-}
-
-fn decimal(text: &str) -> Option<Decimal> {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    if digits.len() > MAX_SMALL_DIGITS {
-        return text.parse().ok();
-    }
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let append = |number: i128, digit: u8| digit.is_ascii_digit().then(|| number * 10 + i128::from(digit - b'0'));
-    let magnitude = whole.bytes().chain(fraction.bytes()).try_fold(0, append)?;
-    small(if text.starts_with('-') { -magnitude } else { magnitude }, fraction.len() as i32)
-}
-
-/// A decimal with the fewest bytes that keep the sign, as Java's `BigInteger` writes them.
-fn small(unscaled: i128, scale: i32) -> Option<Decimal> {
-    let sign_bits = if unscaled < 0 { unscaled.leading_ones() } else { unscaled.leading_zeros() };
-    let bytes = &unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..];
-    Decimal::from_bytes(Bytes::copy_from_slice(bytes), scale).ok()
 }
 
 #[cfg(test)]

@@ -2,31 +2,18 @@
 //!
 //! PostgreSQL's years range from 4713 BC to 5874897, beyond those of calendar libraries.
 
-use std::fmt::Write;
-
 use connect_api::{Logical, Schema, Type, Value};
 
 use super::{Codec, Modes, semantic};
+use crate::debezium::time::{DAY_US, Date, SECOND_US, Unit, iso_time};
 use crate::digits;
 
-const SECOND_US: i64 = 1_000_000;
-const DAY_US: i64 = 86_400 * SECOND_US;
 /// A twelfth of 365.25 days.
 const MONTH_US: i64 = DAY_US * 1461 / 48;
 /// The milliseconds by which the JDBC driver represents `infinity` and `-infinity`.
 const INFINITY_MS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
 /// Debezium's days for `infinity` and `-infinity`.
 const INFINITY_DAYS: [i32; 2] = [2_146_033_979, -2_147_472_691];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::postgres) enum Unit {
-    Millis,
-    Micros,
-    Nanos,
-    /// Connect's own logical types.
-    Connect,
-    Iso,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::postgres) enum Temporal {
@@ -42,15 +29,7 @@ pub(in crate::postgres) enum Temporal {
 
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let precision = usize::try_from(modifier).unwrap_or(6).min(6);
-    let unit = match modes.time.as_str() {
-        "connect" => Unit::Connect,
-        "isostring" => Unit::Iso,
-        "nanoseconds" => Unit::Nanos,
-        "microseconds" => Unit::Micros,
-        "adaptive_time_microseconds" if name == "time" => Unit::Micros,
-        _ if precision <= 3 => Unit::Millis,
-        _ => Unit::Micros,
-    };
+    let unit = Unit::of(&modes.time, name == "time", precision);
     let temporal = match name {
         "date" => Temporal::Date(unit),
         "time" => Temporal::Time(unit),
@@ -67,19 +46,9 @@ pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Sc
 impl Temporal {
     fn schema(self) -> Schema {
         let (kind, name) = match self {
-            Temporal::Date(Unit::Connect) => return Schema::of_logical(Logical::Date),
-            Temporal::Time(Unit::Connect) => return Schema::of_logical(Logical::Time),
-            Temporal::Timestamp(Unit::Connect) => return Schema::of_logical(Logical::Timestamp),
-            Temporal::Date(Unit::Iso) => (Type::String, "time.IsoDate"),
-            Temporal::Date(_) => (Type::Int32, "time.Date"),
-            Temporal::Time(Unit::Millis) => (Type::Int32, "time.Time"),
-            Temporal::Time(Unit::Micros) => (Type::Int64, "time.MicroTime"),
-            Temporal::Time(Unit::Nanos) => (Type::Int64, "time.NanoTime"),
-            Temporal::Time(Unit::Iso) => (Type::String, "time.IsoTime"),
-            Temporal::Timestamp(Unit::Millis) => (Type::Int64, "time.Timestamp"),
-            Temporal::Timestamp(Unit::Micros) => (Type::Int64, "time.MicroTimestamp"),
-            Temporal::Timestamp(Unit::Nanos) => (Type::Int64, "time.NanoTimestamp"),
-            Temporal::Timestamp(Unit::Iso) => (Type::String, "time.IsoTimestamp"),
+            Temporal::Date(unit) => return unit.schema(Logical::Date),
+            Temporal::Time(unit) => return unit.schema(Logical::Time),
+            Temporal::Timestamp(unit) => return unit.schema(Logical::Timestamp),
             Temporal::ZonedTime => (Type::String, "time.ZonedTime"),
             Temporal::ZonedTimestamp(_) => (Type::String, "time.ZonedTimestamp"),
             Temporal::IntervalMicros => (Type::Int64, "time.MicroDuration"),
@@ -103,24 +72,8 @@ impl Temporal {
             return self.infinity(text);
         }
         Some(match self {
-            Temporal::Date(unit) => {
-                let date = Date::parse(text)?.0;
-                match unit {
-                    Unit::Iso => (date.iso() + "Z").into(),
-                    Unit::Connect => Value::Date(date.days().try_into().ok()?),
-                    _ => Value::Int32(date.days().try_into().ok()?),
-                }
-            }
-            Temporal::Time(unit) => {
-                let us = time(text)?.0;
-                match unit {
-                    Unit::Millis => Value::Int32((us / 1000) as i32),
-                    Unit::Micros => Value::Int64(us),
-                    Unit::Nanos => Value::Int64(us * 1000),
-                    Unit::Connect => Value::Time((us / 1000) as i32),
-                    Unit::Iso => iso_time(String::new(), us % DAY_US, 0),
-                }
-            }
+            Temporal::Date(unit) => unit.date(&date(text)?.0)?,
+            Temporal::Time(unit) => unit.time(time(text)?.0)?,
             Temporal::Timestamp(unit) => timestamp(text, unit, 0)?,
             // The session's time zone is UTC.
             Temporal::ZonedTimestamp(digits) => timestamp(text, Unit::Iso, digits)?,
@@ -176,58 +129,19 @@ impl Temporal {
     }
 }
 
-/// A day of the proleptic Gregorian calendar, in which 1 BC is the year 0.
-struct Date {
-    year: i64,
-    month: i64,
-    day: i64,
-}
-
-impl Date {
-    /// Also returns the text between the date and the era.
-    fn parse(text: &str) -> Option<(Date, &str)> {
-        let before_christ = text.strip_suffix(" BC");
-        let (year, rest) = number(before_christ.unwrap_or(text))?;
-        let (month, rest) = number(rest.strip_prefix('-')?)?;
-        let (day, rest) = number(rest.strip_prefix('-')?)?;
-        Some((Date { year: if before_christ.is_some() { 1 - year } else { year }, month, day }, rest))
-    }
-
-    /// Days since 1970. Counting years from March puts the leap day last.
-    fn days(&self) -> i64 {
-        let year = self.year - i64::from(self.month <= 2);
-        let day_of_year = (153 * ((self.month + 9) % 12) + 2) / 5 + self.day - 1;
-        year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468
-    }
-
-    /// The text has capacity for a time to follow.
-    fn iso(&self) -> String {
-        let mut text = String::with_capacity(32);
-        if (0..=9999).contains(&self.year) {
-            push_digits(&mut text, self.year, 4);
-        } else {
-            let _ = write!(text, "{:+05}", self.year);
-        }
-        for part in [self.month, self.day] {
-            text.push('-');
-            push_digits(&mut text, part, 2);
-        }
-        text
-    }
+/// Also returns the text between the date and the era.
+fn date(text: &str) -> Option<(Date, &str)> {
+    let before_christ = text.strip_suffix(" BC");
+    let (year, rest) = number(before_christ.unwrap_or(text))?;
+    let (month, rest) = number(rest.strip_prefix('-')?)?;
+    let (day, rest) = number(rest.strip_prefix('-')?)?;
+    Some((Date { year: if before_christ.is_some() { 1 - year } else { year }, month, day }, rest))
 }
 
 fn timestamp(text: &str, unit: Unit, digits: usize) -> Option<Value> {
-    let (date, rest) = Date::parse(text)?;
+    let (date, rest) = date(text)?;
     let us = time(rest.strip_prefix(' ')?)?.0;
-    let ms = || date.days().checked_mul(DAY_US / 1000)?.checked_add(us / 1000);
-    let micros = || date.days().checked_mul(DAY_US)?.checked_add(us);
-    Some(match unit {
-        Unit::Millis => Value::Int64(ms()?),
-        Unit::Micros => Value::Int64(micros()?),
-        Unit::Nanos => Value::Int64(micros()?.checked_mul(1000)?),
-        Unit::Connect => Value::Timestamp(ms()?),
-        Unit::Iso => iso_time(date.iso() + "T", us, digits),
-    })
+    unit.timestamp(&date, us, digits)
 }
 
 /// The number of up to seven digits at the start of `text`, and the rest.
@@ -263,34 +177,6 @@ fn time(text: &str) -> Option<(i64, i64)> {
         Some((_, offset)) => Some((us, clock(offset)?.0)),
         None => Some((us, 0)),
     }
-}
-
-/// Appends a time in UTC with `digits` digits after the point. With 0, it writes as many as the time needs.
-fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
-    let (seconds, fraction) = (us / SECOND_US, us % SECOND_US);
-    push_digits(&mut text, seconds / 3600, 2);
-    for part in [seconds / 60 % 60, seconds % 60] {
-        text.push(':');
-        push_digits(&mut text, part, 2);
-    }
-    if digits == 0 {
-        digits = (0..6).find(|digits| fraction % 10_i64.pow(6 - *digits as u32) == 0).unwrap_or(6);
-    }
-    if digits > 0 {
-        text.push('.');
-        push_digits(&mut text, fraction, 6);
-        text.truncate(text.len() - (6 - digits));
-    }
-    (text + "Z").into()
-}
-
-fn push_digits(text: &mut String, mut number: i64, width: usize) {
-    let mut digits = [b'0'; 6];
-    for digit in digits[..width].iter_mut().rev() {
-        *digit += (number % 10) as u8;
-        number /= 10;
-    }
-    text.extend(digits[..width].iter().map(|digit| char::from(*digit)));
 }
 
 /// Years, months, days, hours, minutes and seconds.

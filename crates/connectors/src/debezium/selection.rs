@@ -8,10 +8,10 @@ use crate::hex::hex;
 const MAX_MASK_CHARS: usize = 1 << 20;
 
 /// Patterns that match whole names and ignore case.
-struct Patterns(Vec<Pattern>);
+pub(crate) struct Patterns(Vec<Pattern>);
 
 impl Patterns {
-    fn of(config: &Config, key: &str) -> Result<Patterns, ConfigError> {
+    pub(crate) fn of(config: &Config, key: &str) -> Result<Patterns, ConfigError> {
         Patterns::parse(key, config.text(key))
     }
 
@@ -36,33 +36,37 @@ impl Patterns {
         self.0.iter().try_fold(false, |found, pattern| Ok(found || pattern.matches(name)?))
     }
 
-    fn includes(&self, name: &str) -> Result<bool> {
+    pub(crate) fn includes(&self, name: &str) -> Result<bool> {
         Ok(self.0.is_empty() || self.matches(name)?)
     }
 }
 
 /// An include list or an exclude list.
-pub(super) struct Filter {
+pub(crate) struct Filter {
     include: Patterns,
     exclude: Patterns,
 }
 
 impl Filter {
     fn new(config: &Config, kind: &str) -> Result<Filter, ConfigError> {
-        let (include, exclude) = (format!("{kind}.include.list"), format!("{kind}.exclude.list"));
-        if config.get(&include).is_some() && config.get(&exclude).is_some() {
-            return Err(ConfigError::new(exclude, format!("`{include}` is set too; use only one of them")));
-        }
-        Ok(Filter { include: Patterns::of(config, &include)?, exclude: Patterns::of(config, &exclude)? })
+        Filter::of(config, &format!("{kind}.include.list"), &format!("{kind}.exclude.list"))
     }
 
-    pub(super) fn allows(&self, name: &str) -> Result<bool> {
+    pub(crate) fn of(config: &Config, include: &str, exclude: &str) -> Result<Filter, ConfigError> {
+        if config.get(include).is_some() && config.get(exclude).is_some() {
+            return Err(ConfigError::new(exclude, format!("`{include}` is set too; use only one of them")));
+        }
+        Ok(Filter { include: Patterns::of(config, include)?, exclude: Patterns::of(config, exclude)? })
+    }
+
+    pub(crate) fn allows(&self, name: &str) -> Result<bool> {
         Ok(self.include.includes(name)? && !self.exclude.matches(name)?)
     }
 }
 
-pub(super) struct Selection {
-    schemas: Filter,
+pub(crate) struct Selection {
+    pub schemas: Filter,
+    builtin: Option<&'static str>,
     tables: Filter,
     pub columns: Filter,
     pub messages: Filter,
@@ -74,7 +78,8 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn new(config: &Config) -> Result<Selection, ConfigError> {
+    /// `namespace` is the word of the keys for what contains tables: `schema` or `database`.
+    pub(crate) fn new(config: &Config, namespace: &str) -> Result<Selection, ConfigError> {
         let mut masks = Vec::new();
         for key in config.properties().keys() {
             if let Some(mask) = Mask::parse(key)? {
@@ -82,7 +87,9 @@ impl Selection {
             }
         }
         Ok(Selection {
-            schemas: Filter::new(config, "schema")?,
+            schemas: Filter::new(config, namespace)?,
+            // PostGIS installs this table in the user's schema.
+            builtin: (namespace == "schema").then_some("spatial_ref_sys"),
             tables: Filter::new(config, "table")?,
             columns: Filter::new(config, "column")?,
             messages: Filter::new(config, "message.prefix")?,
@@ -93,27 +100,26 @@ impl Selection {
         })
     }
 
-    pub(super) fn captures(&self, schema: &str, table: &str) -> Result<bool> {
-        // PostGIS installs this table in the user's schema.
-        let is_builtin = table == "spatial_ref_sys";
+    pub(crate) fn captures(&self, schema: &str, table: &str) -> Result<bool> {
+        let is_builtin = self.builtin == Some(table);
         Ok(!is_builtin && self.schemas.allows(schema)? && self.tables.allows(&format!("{schema}.{table}"))?)
     }
 
-    pub(super) fn snapshots(&self, table: &str) -> Result<bool> {
+    pub(crate) fn snapshots(&self, table: &str) -> Result<bool> {
         self.snapshots.includes(table)
     }
 
-    pub(super) fn wants_full_identity(&self, table: &str) -> Result<bool> {
+    pub(crate) fn wants_full_identity(&self, table: &str) -> Result<bool> {
         self.full_identities.matches(table)
     }
 
-    pub(super) fn has_key_columns(&self, table: &str) -> Result<bool> {
+    pub(crate) fn has_key_columns(&self, table: &str) -> Result<bool> {
         self.keys.iter().try_fold(false, |found, (tables, _)| Ok(found || tables.matches(table)?))
     }
 
     /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`, and whether the
     /// table has all of them.
-    pub(super) fn key_columns(&self, table: &str, columns: &[String]) -> Result<(Vec<usize>, bool)> {
+    pub(crate) fn key_columns(&self, table: &str, columns: &[String]) -> Result<(Vec<usize>, bool)> {
         let (mut key, mut is_complete) = (Vec::new(), true);
         for (tables, patterns) in &self.keys {
             let mut is_found = false;
@@ -129,7 +135,7 @@ impl Selection {
     }
 
     /// The first mask of the column in the order of the keys, so a mask takes precedence over a truncation.
-    pub(super) fn mask(&self, column: &str) -> Result<Option<Mask>> {
+    pub(crate) fn mask(&self, column: &str) -> Result<Option<Mask>> {
         for (patterns, mask) in &self.masks {
             if patterns.matches(column)? {
                 return Ok(Some(mask.clone()));
@@ -164,7 +170,7 @@ fn key_patterns(config: &Config) -> Result<Vec<(Patterns, Patterns)>, ConfigErro
 
 /// A change to the values of a column.
 #[derive(Clone)]
-pub(super) enum Mask {
+pub(crate) enum Mask {
     Truncate(usize),
     Replace(Value),
     /// Version 1 hashes the string as Java serializes it.
@@ -205,7 +211,7 @@ impl Mask {
     }
 
     /// The column's schema with the mask's parameter. `length` is the column's declared length.
-    pub(super) fn describe(&self, schema: Schema, length: usize) -> Schema {
+    pub(crate) fn describe(&self, schema: Schema, length: usize) -> Schema {
         match self {
             Mask::Truncate(limit) if length <= *limit => schema,
             Mask::Truncate(limit) => schema.with_parameter("truncateLength", limit.to_string()),
@@ -213,7 +219,7 @@ impl Mask {
         }
     }
 
-    pub(super) fn apply(&self, value: Value, schema: &Schema, length: usize) -> Value {
+    pub(crate) fn apply(&self, value: Value, schema: &Schema, length: usize) -> Value {
         match (self, value) {
             (Mask::Replace(mask), _) if schema.kind == Type::String => mask.clone(),
             (Mask::Truncate(limit), Value::String(text)) => match text.char_indices().nth(*limit) {

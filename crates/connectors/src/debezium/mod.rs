@@ -1,0 +1,8 @@
+//! Debezium's keys, records and types, as far as the connectors for PostgreSQL and MySQL share them.
+
+pub(crate) mod envelopes;
+pub(crate) mod keys;
+pub(crate) mod selection;
+pub(crate) mod time;
+pub(crate) mod topics;
+pub(crate) mod values;

@@ -1,0 +1,276 @@
+//! The work of a task, in order: checks, backlog, snapshot, stream. It sends batches to `poll`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect_api::{Error, Result, SourceBatch, SourcePartition, TaskContext, TaskHost};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::binlog::FIRST_POSITION;
+use super::catalog::{Catalog, Column, Definition, Name};
+use super::config::Settings;
+use super::events::{Events, Source};
+use super::offset::{Cursor, Offset, Position};
+use super::server::Server;
+use super::stream::Stream;
+use super::table::{Table, has_cascade};
+use super::view::View;
+use super::{partition, snapshot};
+use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
+use crate::debezium::topics::Topics;
+use crate::incremental::topic::Received;
+use crate::incremental::{self, Queue};
+
+/// The tables whose definitions are remembered, and the columns of each.
+pub(super) const MAX_CACHED: usize = 8192;
+const NEW_SNAPSHOT: &str = "To start again with a new snapshot, reset the connector's offsets or set \
+    `snapshot.mode=when_needed`. Keep the binlog longer with binlog_expire_logs_seconds";
+
+pub(super) struct Capture {
+    pub server: Arc<Server>,
+    pub settings: Arc<Settings>,
+    pub catalog: Catalog,
+    pub host: Arc<dyn TaskHost>,
+    pub events: Events,
+    /// The offset after the records so far.
+    pub offset: Offset,
+    /// The input since the last batch. The batch's records may keep all of it in memory.
+    pub batch_bytes: usize,
+    pub last_flush: Instant,
+    /// The number of the last batch, and of the last one whose offset is stored.
+    pub ticket: u64,
+    pub stored: watch::Receiver<u64>,
+    pub queue: Queue,
+    /// The signals from Kafka.
+    pub signals: Option<mpsc::Receiver<Received>>,
+    /// The columns that the catalog has shown, newest first. The binlog can still have those that are gone.
+    pub known: HashMap<Name, Vec<Column>>,
+    topics: Topics,
+    max_records: usize,
+    partition: SourcePartition,
+    flushed: (Offset, Queue),
+    batches: mpsc::Sender<Result<SourceBatch>>,
+}
+
+impl Capture {
+    pub(super) async fn new(
+        server: Arc<Server>,
+        context: &TaskContext,
+        stored: watch::Receiver<u64>,
+        batches: mpsc::Sender<Result<SourceBatch>>,
+    ) -> Result<Capture> {
+        let (settings, host) = (server.settings.clone(), context.host.clone());
+        Ok(Capture {
+            catalog: Catalog::connect(&server).await?,
+            events: Events::new(&settings, host.clone())?,
+            max_records: max_batch_records(&settings.config, context.is_transactional),
+            partition: partition(&settings.config),
+            offset: Offset::default(),
+            batch_bytes: 0,
+            last_flush: Instant::now(),
+            ticket: 0,
+            queue: Queue::default(),
+            signals: None,
+            known: HashMap::new(),
+            topics: Topics::default(),
+            flushed: Default::default(),
+            server,
+            settings,
+            host,
+            stored,
+            batches,
+        })
+    }
+
+    pub(super) async fn run(mut self, stored: Option<Offset>, is_trial: bool) {
+        let outcome = if is_trial { Box::pin(self.sample()).await } else { Box::pin(self.capture(stored)).await };
+        let batches = self.batches.clone();
+        drop(self);
+        match outcome {
+            // The task may be gone.
+            Err(error) => drop(batches.send(Err(error)).await),
+            Ok(()) => batches.closed().await,
+        }
+    }
+
+    async fn sample(&mut self) -> Result<()> {
+        let view = View::open(&self.server, &mut self.catalog, false).await?;
+        self.offset = view.offset.clone();
+        snapshot::run(self, view).await
+    }
+
+    async fn capture(&mut self, mut stored: Option<Offset>) -> Result<()> {
+        let (server, settings) = (self.server.clone(), self.settings.clone());
+        let (mode, is_takeover) =
+            (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
+        Box::pin(self.check(is_takeover)).await?;
+        if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
+            && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
+        {
+            if !matches!(mode, "when_needed" | "always") {
+                return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
+            }
+            settings.warn("binlog", "gap", format_args!("{gap}. The new snapshot lacks the rows deleted in between"));
+            stored = None;
+        }
+        match stored {
+            Some(offset) => Box::pin(self.resume(offset)).await?,
+            None if mode.ends_with("recovery") => {
+                return Err(Error::fatal("there is no offset to recover; change `snapshot.mode`"));
+            }
+            None if mode == "never" => {
+                let oldest = server.files().await?.into_iter().next().unwrap_or_default();
+                self.offset.position = Position { pos: FIRST_POSITION, ..oldest };
+            }
+            None => Box::pin(self.start()).await?,
+        }
+        if settings.streams() { self.stream(None).await } else { Ok(()) }
+    }
+
+    async fn check(&mut self, is_takeover: bool) -> Result<()> {
+        let (settings, tables) = (self.settings.clone(), self.catalog.tables().await?);
+        self.server.check(&mut self.catalog, &tables).await?;
+        if tables.is_empty() {
+            let message = "no table matches; the list needs the database, as in shop.orders, and the user needs SELECT";
+            settings.config.warnings().warn("table.include.list", message);
+        }
+        for name in &tables {
+            self.topics.add(None, &name.database, &name.table, &settings.config)?;
+            let columns = self.describe(name).await?.unwrap_or_default().columns;
+            if is_takeover && columns.iter().any(|column| column.declared == "tinyint(1)") {
+                self.warn_of_booleans(name);
+            }
+        }
+        if let Some(name) = &settings.signal_table
+            && self.catalog.describe(name).await?.is_none()
+        {
+            settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let (server, reads_rows) = (self.server.clone(), self.settings.takes_snapshot());
+        if !reads_rows {
+            let end = server.end(&mut self.catalog.wire).await?;
+            self.offset = server.offset_at(&mut self.catalog.wire, end).await?;
+            self.offset.position.file_id = server.identify(&self.offset.position.file).await?;
+            let tables = self.catalog.tables().await?;
+            self.store().await?;
+            return snapshot::announce(self, &tables).await;
+        }
+        let view = View::open(&server, &mut self.catalog, true).await?;
+        self.offset = Offset { snapshot: Some(Cursor::default()), ..view.offset.clone() };
+        // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
+        self.store().await?;
+        snapshot::announce(self, &view.tables).await?;
+        snapshot::run(self, view).await
+    }
+
+    /// An unfinished snapshot continues in a new view, after the changes up to that view.
+    async fn resume(&mut self, mut offset: Offset) -> Result<()> {
+        let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
+        offset.snapshot = offset.snapshot.or(again).filter(|_| self.settings.takes_snapshot());
+        self.offset = offset;
+        if self.offset.snapshot.is_none() {
+            return Ok(());
+        }
+        let view = View::open(&self.server, &mut self.catalog, true).await?;
+        if self.settings.streams() {
+            self.stream(Some(&view.offset)).await?;
+        }
+        if self.offset.snapshot == Some(Cursor::default()) {
+            snapshot::announce(self, &view.tables).await?;
+        }
+        snapshot::run(self, view).await
+    }
+
+    async fn stream(&mut self, until: Option<&Offset>) -> Result<()> {
+        let stream = Box::pin(Stream::open(self)).await?;
+        Box::pin(stream.run(until)).await
+    }
+
+    /// Reads a captured table's current definition, and remembers its columns.
+    pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
+        let Some(definition) = self.catalog.describe(name).await? else { return Ok(None) };
+        self.check_cascades(name, &definition.ddl);
+        if self.known.len() >= MAX_CACHED {
+            self.known.clear();
+        }
+        let known = self.known.entry(name.clone()).or_default();
+        known.retain(|old| !definition.columns.iter().any(|new| new.name == old.name && new.sql == old.sql));
+        known.splice(..0, definition.columns.iter().cloned());
+        known.truncate(MAX_CACHED);
+        Ok(Some(definition))
+    }
+
+    pub(super) fn check_cascades(&self, name: &Name, ddl: &str) {
+        if has_cascade(ddl) && self.server.variable("innodb_native_foreign_keys") != "OFF" {
+            let message = "the binlog lacks the changes that CASCADE and SET NULL make, so copies keep the old rows; \
+                give copies the same foreign key, or change these rows with statements";
+            self.settings.warn(name, "foreign key", message);
+        }
+    }
+
+    pub(super) fn warn_of_booleans(&self, name: &Name) {
+        if self.settings.config.get("converters").is_none() {
+            let message = "BOOLEAN columns are int16. Debezium makes them boolean if it has streamed their DDL; for that \
+                type, set `converters=b` and `b.type=io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter`";
+            self.settings.warn(name, "boolean", message);
+        }
+    }
+
+    pub(super) fn table(&mut self, definition: Definition) -> Result<Table> {
+        self.topics.add(None, &definition.name.database, &definition.name.table, &self.settings.config)?;
+        Table::new(definition, &self.settings, &self.events.envelopes)
+    }
+
+    /// The `source` of rows that a query has read.
+    pub(super) fn snapshot_source(&self, marker: &'static str) -> Source {
+        let Position { file, pos, .. } = self.offset.position.clone();
+        Source { marker, time_us: now_us(), file, pos, ..Source::default() }
+    }
+
+    pub(super) fn record_count(&self) -> usize {
+        self.events.envelopes.records.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.record_count() >= self.max_records || (self.record_count() > 0 && self.batch_bytes >= MAX_BATCH_BYTES)
+    }
+
+    /// Sends the records so far with the offset, unless there is nothing new. It waits for the worker.
+    pub(super) async fn flush(&mut self) -> Result<()> {
+        let count = self.record_count();
+        (self.batch_bytes, self.last_flush) = (0, Instant::now());
+        if self.queue != self.flushed.1 {
+            self.flushed.1 = self.queue.clone();
+            self.host.set_detail("incremental_snapshot", self.queue.detail());
+        } else if count == 0 && self.offset == self.flushed.0 {
+            return Ok(());
+        }
+        (self.flushed.0, self.ticket) = (self.offset.clone(), self.ticket + 1);
+        let mut written = self.offset.write();
+        written.extend(self.queue.write().map(|text| (incremental::OFFSET_KEY.to_owned(), text.into())));
+        let batch = SourceBatch {
+            records: std::mem::replace(&mut self.events.envelopes.records, Vec::with_capacity(count)),
+            offsets: vec![(self.partition.clone(), Some(written))],
+            ticket: Some(self.ticket),
+            ends_transaction: false,
+        };
+        self.batches.send(Ok(batch)).await.map_err(|_| Error::failed("the task has stopped"))
+    }
+
+    /// Waits until the worker has stored the offset.
+    async fn store(&mut self) -> Result<()> {
+        self.host.set_detail("phase", "storing the first offset".into());
+        self.flush().await?;
+        let ticket = self.ticket;
+        self.stored
+            .wait_for(|stored| *stored >= ticket)
+            .await
+            .map(drop)
+            .map_err(|_| Error::failed("the task has stopped"))
+    }
+}

@@ -1,0 +1,259 @@
+//! The current definitions of tables, from `information_schema`.
+
+use std::collections::HashMap;
+use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
+
+use connect_api::{Error, Result};
+
+use super::charset::Charset;
+use super::server::Server;
+use super::statement::tokens;
+use super::wire::{Wire, identifier, if_available, literal};
+use crate::debezium::topics::Topics;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Name {
+    pub database: String,
+    pub table: String,
+}
+
+impl Name {
+    pub(super) fn new(database: &str, table: &str) -> Name {
+        Name { database: database.to_owned(), table: table.to_owned() }
+    }
+
+    pub(super) fn sql(&self) -> String {
+        format!("{}.{}", identifier(&self.database), identifier(&self.table))
+    }
+
+    fn condition(&self) -> String {
+        format!("table_schema = {} AND table_name = {}", literal(&self.database), literal(&self.table))
+    }
+}
+
+impl Display for Name {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{}.{}", self.database, self.table)
+    }
+}
+
+/// The number of a time type is that of its digits after the point.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum SqlType {
+    Integer {
+        width: usize,
+        is_unsigned: bool,
+    },
+    Float,
+    Double,
+    Decimal {
+        precision: usize,
+        scale: usize,
+    },
+    Bit(usize),
+    Year,
+    Date,
+    Time(usize),
+    DateTime(usize),
+    Timestamp(usize),
+    Text,
+    #[default]
+    Binary,
+    Enum,
+    Set,
+    Json,
+    Point,
+    Geometry,
+    Vector,
+    Uuid,
+    Inet,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Column {
+    pub name: String,
+    pub sql: SqlType,
+    pub is_optional: bool,
+    pub charset: Charset,
+    /// The length of a CHAR, VARCHAR or their binary forms.
+    pub length: Option<usize>,
+    pub labels: Vec<String>,
+    /// The type as DDL has it. The binlog lacks this field and the following ones.
+    pub declared: String,
+    pub collation: String,
+    pub default: Option<String>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Definition {
+    pub name: Name,
+    pub columns: Vec<Column>,
+    /// The positions of the primary key's columns, or else of a unique NOT NULL key's.
+    pub key: Vec<usize>,
+    pub estimated_rows: i64,
+    pub is_transactional: bool,
+    pub is_sequence: bool,
+    pub ddl: String,
+}
+
+pub(super) struct Catalog {
+    pub wire: Wire,
+    server: Arc<Server>,
+    /// The name and the width of each collation's character set.
+    collations: HashMap<usize, (String, usize)>,
+    charsets: HashMap<String, Charset>,
+}
+
+impl Catalog {
+    pub(super) async fn connect(server: &Arc<Server>) -> Result<Catalog> {
+        let (mut wire, mut collations) = (server.connect().await?, HashMap::new());
+        // MariaDB has some ids only in the second table.
+        for table in ["collations", "collation_character_set_applicability"] {
+            let sql = format!(
+                "SELECT id, character_set_name, maxlen
+                FROM information_schema.{table} JOIN information_schema.character_sets USING (character_set_name)"
+            );
+            for [id, name, width] in if_available(wire.rows(&sql).await)?.unwrap_or_default() {
+                collations.extend(id.parse::<usize>().ok().map(|id| (id, (name, width.parse().unwrap_or(1)))));
+            }
+        }
+        Ok(Catalog { wire, server: server.clone(), collations, charsets: HashMap::new() })
+    }
+
+    /// The character set of a collation, and the length of its longest code.
+    pub(super) async fn charset(&mut self, collation: usize) -> Result<(Charset, usize)> {
+        let unknown = || Error::fatal(format!("the binlog has the collation {collation}, which the server lacks"));
+        let (name, width) = self.collations.get(&collation).ok_or_else(unknown)?;
+        if !self.charsets.contains_key(name) {
+            self.charsets.insert(name.clone(), Charset::load(&mut self.wire, name, *width).await?);
+        }
+        Ok((self.charsets[name].clone(), (*width).max(1)))
+    }
+
+    /// The captured tables, in the order of their names.
+    pub(super) async fn tables(&mut self) -> Result<Vec<Name>> {
+        let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables
+            WHERE table_schema NOT IN ('information_schema', 'performance_schema', 'sys', 'mysql')
+            AND table_type IN ('BASE TABLE', 'SYSTEM VERSIONED')";
+        let (mut names, mut topics, settings) = (Vec::new(), Topics::default(), &self.server.settings);
+        for [database, table, kind] in self.wire.rows(sql).await? {
+            let name = Name { database, table };
+            if settings.captures(&name)? {
+                check_kind(&name, &kind)?;
+                topics.add(None, &name.database, &name.table, &settings.config)?;
+                names.push(name);
+            }
+        }
+        names.sort_by_cached_key(Name::to_string);
+        Ok(names)
+    }
+
+    /// Whether a statement on this table can change others, as far as the user's privileges show.
+    pub(super) async fn is_view_or_has_trigger(&mut self, name: &Name) -> Result<bool> {
+        let (views, database, table) = (name.condition(), literal(&name.database), literal(&name.table));
+        let sql = format!(
+            "SELECT 1 FROM information_schema.views WHERE {views} UNION SELECT 1 FROM information_schema.triggers
+            WHERE event_object_schema = {database} AND event_object_table = {table}"
+        );
+        Ok(!self.wire.query(&sql).await?.is_empty())
+    }
+
+    /// Returns `None` if the table does not exist, or if the user may not read all of it.
+    pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
+        let (condition, show) = (name.condition(), format!("SHOW CREATE TABLE {}", name.sql()));
+        let Some([_, ddl]) = if_available(self.wire.row(&show).await)? else { return Ok(None) };
+        let sql = format!("SELECT table_type, engine, table_rows FROM information_schema.tables WHERE {condition}");
+        let [kind, engine, rows] = self.wire.row(&sql).await?;
+        check_kind(name, &kind)?;
+        let sql = format!(
+            "SELECT column_name, column_type, is_nullable, character_set_name, collation_name, column_default,
+                column_default IS NULL OR extra LIKE '%GENERATED%', column_key
+            FROM information_schema.columns WHERE {condition} ORDER BY ordinal_position"
+        );
+        let (mut columns, mut key) = (Vec::new(), Vec::new());
+        for [column, declared, nullable, charset, collation, default, is_computed, role] in self.wire.rows(&sql).await?
+        {
+            let unknown = || Error::fatal(format!("the type {declared} of {name} is not supported; exclude the table"));
+            let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
+            let id = self.collations.iter().find(|(_, known)| known.0 == charset).map(|(id, _)| *id);
+            key.extend((role == "PRI").then_some(columns.len()));
+            columns.push(Column {
+                charset: if let Some(id) = id { self.charset(id).await?.0 } else { Charset::Utf8 },
+                labels: tokens(&declared).filter(|it| it.1.is_some()).map(|it| it.0.into_owned()).collect(),
+                default: self.constant(default, sql, is_computed == "1"),
+                is_optional: nullable == "YES",
+                name: column,
+                sql,
+                length,
+                declared,
+                collation,
+            });
+        }
+        // The key's index comes first.
+        let indexed = if_available(self.wire.rows::<5>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
+        key.sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
+        let (estimated_rows, is_sequence) = (rows.parse().unwrap_or(0), kind == "SEQUENCE");
+        let is_transactional = engine == "InnoDB" || engine == "ROCKSDB";
+        Ok(Some(Definition { name: name.clone(), columns, key, estimated_rows, is_transactional, is_sequence, ddl }))
+    }
+
+    /// The text of a default. As in Debezium, the current time is the start of 1970, and other expressions are none.
+    fn constant(&self, text: String, sql: SqlType, is_computed: bool) -> Option<String> {
+        let is_now = ["current_timestamp", "now("].iter().any(|it| text.to_lowercase().starts_with(it));
+        if is_now && matches!(sql, SqlType::DateTime(_) | SqlType::Timestamp(_)) {
+            return Some("1970-01-01 00:00:00".to_owned());
+        }
+        // MariaDB quotes strings.
+        let is_plain = !self.server.is_mariadb || text.parse::<f64>().is_ok() || matches!(sql, SqlType::Bit(_));
+        match &Vec::from_iter(tokens(&text))[..] {
+            _ if is_computed => None,
+            _ if is_plain => Some(text.clone()),
+            [(content, Some('\''))] => Some(content.to_string()),
+            _ => None,
+        }
+    }
+}
+
+fn check_kind(name: &Name, kind: &str) -> Result<()> {
+    let problem =
+        "is system-versioned, so the binlog mixes its rows with their history; add it to `table.exclude.list`";
+    if kind == "SYSTEM VERSIONED" { Err(Error::fatal(format!("{name} {problem}"))) } else { Ok(()) }
+}
+
+fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
+    let mut parts = declared.split(['(', ',', ')', ' ']);
+    let name = parts.next()?;
+    let [first, scale] = [(); 2].map(|()| parts.next().and_then(|it| it.parse().ok()).unwrap_or(0));
+    let integer = |width| SqlType::Integer { width, is_unsigned: declared.contains("unsigned") };
+    let sql = match name {
+        "char" | "varchar" => return Some((SqlType::Text, Some(first))),
+        "binary" | "varbinary" => return Some((SqlType::Binary, Some(first))),
+        "tinyint" => integer(1),
+        "smallint" => integer(2),
+        "mediumint" => integer(3),
+        "int" => integer(4),
+        "bigint" => integer(8),
+        "float" => SqlType::Float,
+        "double" => SqlType::Double,
+        "decimal" => SqlType::Decimal { precision: first, scale },
+        "bit" => SqlType::Bit(first),
+        "year" => SqlType::Year,
+        "date" => SqlType::Date,
+        "time" => SqlType::Time(first.min(6)),
+        "datetime" => SqlType::DateTime(first.min(6)),
+        "timestamp" => SqlType::Timestamp(first.min(6)),
+        "enum" => SqlType::Enum,
+        "set" => SqlType::Set,
+        "json" => SqlType::Json,
+        "point" => SqlType::Point,
+        "vector" => SqlType::Vector,
+        "uuid" => SqlType::Uuid,
+        "inet4" | "inet6" => SqlType::Inet,
+        _ if ["geom", "multi", "linestring", "polygon"].iter().any(|it| name.starts_with(it)) => SqlType::Geometry,
+        _ if name.ends_with("text") => SqlType::Text,
+        _ if name.ends_with("blob") => SqlType::Binary,
+        _ => return None,
+    };
+    Some((sql, None))
+}

@@ -1,0 +1,185 @@
+//! Builds the records of row changes and schema changes, with the `source` field of the binlog.
+
+use std::sync::Arc;
+
+use connect_api::{Data, Field, Header, Record, Result, Schema, Struct, TaskHost, Text, Type, Value};
+
+use super::catalog::Name;
+use super::config::Settings;
+use super::rows::Cell;
+use super::table::Table;
+use crate::debezium::envelopes::{self, Envelopes, SKIPPED_TRUNCATE, VERSION, keyed, now_us};
+use crate::debezium::values::{data, optional, required, structure};
+
+/// The parts of the `source` field that change.
+#[derive(Default)]
+pub(super) struct Source {
+    pub marker: &'static str,
+    pub time_us: i64,
+    pub server_id: u32,
+    pub gtid: Option<Text>,
+    pub file: Text,
+    pub pos: u64,
+    pub row: u64,
+    pub thread: Option<u32>,
+    pub query: Option<Text>,
+    /// The position of the transaction's BEGIN.
+    pub begin: u64,
+}
+
+impl Source {
+    pub(super) fn transaction_id(&self) -> Value {
+        self.gtid.clone().map_or_else(|| format!("file={},pos={}", self.file, self.begin).into(), Value::String)
+    }
+}
+
+pub(super) struct Events {
+    pub envelopes: Envelopes,
+    connector: &'static str,
+    host: Arc<dyn TaskHost>,
+    schema_change: [Schema; 2],
+    table_change: Schema,
+}
+
+impl Events {
+    pub(super) fn new(settings: &Settings, host: Arc<dyn TaskHost>) -> Result<Events> {
+        let (connector, text) = (settings.connector.name, |name| optional(name, Type::String));
+        let source = vec![
+            text("table"),
+            required("server_id", Type::Int64),
+            text("gtid"),
+            required("file", Type::String),
+            required("pos", Type::Int64),
+            required("row", Type::Int32),
+            optional("thread", Type::Int64),
+            text("query"),
+        ];
+        let (source, table_change) = (envelopes::source_schema(connector, source), table_change_schema());
+        let value = vec![
+            Field::new("source", source.clone()),
+            required("ts_ms", Type::Int64),
+            text("databaseName"),
+            text("schemaName"),
+            text("ddl"),
+            required("tableChanges", Type::Array(table_change.clone())),
+        ];
+        let schema_change = [("Key", vec![required("databaseName", Type::String)]), ("Value", value)]
+            .map(|(part, fields)| structure(&format!("io.debezium.connector.{connector}.SchemaChange{part}"), fields));
+        Ok(Events {
+            envelopes: Envelopes::new(&settings.config, connector, source)?,
+            connector,
+            host,
+            schema_change,
+            table_change,
+        })
+    }
+
+    /// A row of a snapshot (`r`), an insert (`c`) or a delete (`d`).
+    pub(super) fn row(&mut self, op: &'static str, table: &Table, cells: &[Cell], source: &Source) -> Result<()> {
+        let row = table.row(cells)?;
+        self.push(
+            op,
+            table,
+            table.key(cells)?,
+            if op == "d" { [row, Value::Null] } else { [Value::Null, row] },
+            source,
+            None,
+        );
+        Ok(())
+    }
+
+    pub(super) fn update(&mut self, table: &Table, old: &[Cell], new: &[Cell], source: &Source) -> Result<()> {
+        let (key, before, after) = (table.key(new)?, table.row(old)?, table.row(new)?);
+        if table.changes_key(old, new) && !self.envelopes.skips("u") {
+            let old_key = table.key(old)?;
+            let [to, from] = envelopes::key_headers(&old_key, &key);
+            self.push("d", table, old_key, [before, Value::Null], source, to);
+            self.push("c", table, key, [Value::Null, after], source, from);
+        } else if self.envelopes.skips_unchanged && before == after {
+            self.skip(&table.id, source, "`skip.messages.without.change` leaves out the update");
+        } else {
+            self.push("u", table, key, [before, after], source, None);
+        }
+        Ok(())
+    }
+
+    pub(super) fn truncate(&mut self, table: &Table, source: &Source) {
+        if self.envelopes.skips("t") {
+            table.warn("truncate", SKIPPED_TRUNCATE);
+        }
+        self.push("t", table, Data::NULL, [Value::Null, Value::Null], source, None);
+    }
+
+    fn push(
+        &mut self,
+        op: &'static str,
+        table: &Table,
+        key: Data,
+        [before, after]: [Value; 2],
+        source: &Source,
+        header: Option<Header>,
+    ) {
+        if self.envelopes.skips(op) {
+            return self.skip(&table.id, source, "`skipped.operations` leaves out the change");
+        }
+        let transaction = self.envelopes.count(&table.id, || source.transaction_id());
+        let source = self.source(source, table.database.clone(), table.name.clone().into());
+        self.envelopes.change(op, &table.topic, &table.envelope, key, [before, after, source, transaction], header);
+    }
+
+    pub(super) fn skip(&self, what: &str, source: &Source, reason: &str) {
+        self.host.skip_at(&format_args!("{what} at {}:{}", source.file, source.pos), 1, reason);
+    }
+
+    /// The record has no definition of the table, which is known only when the binlog has a row of it.
+    pub(super) fn schema_change(&mut self, action: &str, name: &Name, ddl: &str, source: &Source) {
+        let (database, table) = (name.database.as_str(), Some(name.table.as_str()).filter(|table| !table.is_empty()));
+        let change = table.map(|table| vec![action.into(), format!(r#""{database}"."{table}""#).into(), Value::Null]);
+        let changes = Value::Array(Vec::from_iter(change.map(|values| data(&self.table_change, values).value)));
+        let source = self.source(source, database.into(), table.into());
+        let value = vec![source, Value::Int64(now_us() / 1000), database.into(), Value::Null, ddl.into(), changes];
+        let record = keyed(self.envelopes.prefix.clone(), &self.schema_change, database.into(), value);
+        self.envelopes.records.push(Record { partition: Some(0), headers: self.envelopes.headers.clone(), ..record });
+    }
+
+    fn source(&self, source: &Source, database: Text, table: Value) -> Value {
+        let values = vec![
+            VERSION.into(),
+            Text::from_static(self.connector).into(),
+            self.envelopes.prefix.clone().into(),
+            Value::Int64(source.time_us / 1000),
+            Text::from_static(source.marker).into(),
+            database.into(),
+            Value::Null,
+            Value::Int64(source.time_us),
+            Value::Int64(source.time_us.saturating_mul(1000)),
+            table,
+            Value::Int64(source.server_id.into()),
+            source.gtid.clone().into(),
+            source.file.clone().into(),
+            Value::Int64(source.pos as i64),
+            Value::Int32(source.row as i32),
+            source.thread.map(i64::from).into(),
+            source.query.clone().into(),
+        ];
+        Struct::new(self.envelopes.source.clone(), values).into()
+    }
+}
+
+fn table_change_schema() -> Schema {
+    let named = |name: &str, fields| structure(&format!("io.debezium.connector.schema.{name}"), fields);
+    let (text, number) = (|name| optional(name, Type::String), |name| optional(name, Type::Int32));
+    let (flag, texts) =
+        (|name| optional(name, Type::Boolean), |name| optional(name, Type::Array(Schema::of(Type::String))));
+    let column = [
+        &[required("name", Type::String), required("jdbcType", Type::Int32), number("nativeType")][..],
+        &[required("typeName", Type::String), text("typeExpression"), text("charsetName"), number("length")],
+        &[number("scale"), required("position", Type::Int32), flag("optional"), flag("autoIncremented")],
+        &[flag("generated"), text("comment"), text("defaultValueExpression"), texts("enumValues")],
+    ];
+    let columns = required("columns", Type::Array(named("Column", column.concat())));
+    let table =
+        named("Table", vec![text("defaultCharsetName"), texts("primaryKeyColumnNames"), columns, text("comment")]);
+    let [kind, id] = ["type", "id"].map(|name| required(name, Type::String));
+    named("Change", vec![kind, id, Field::new("table", table.with_optional(true))])
+}

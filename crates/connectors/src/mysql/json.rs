@@ -1,0 +1,127 @@
+//! Converts MySQL's binary JSON to the text that a query returns.
+
+use std::io::Write;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use connect_api::Text;
+
+use super::input::Input;
+use super::rows::{clock, date_text, date_time, decimal, time_text};
+
+/// The server allows 100 levels.
+const MAX_DEPTH: usize = 128;
+/// Entries that share their value could make a corrupt document grow without this limit on text per byte.
+const MAX_EXPANSION: usize = 16;
+
+pub(super) fn to_text(binary: &[u8]) -> Option<Vec<u8>> {
+    let Some((kind, rest)) = binary.split_first() else { return Some(b"null".to_vec()) };
+    let mut writer = Writer { out: Vec::with_capacity(binary.len()), limit: binary.len() * MAX_EXPANSION };
+    writer.value(*kind, Input(rest), 0)?;
+    Some(writer.out)
+}
+
+/// The server's text without its spaces between tokens.
+pub(super) fn compact(text: &str) -> Text {
+    let (mut in_string, mut is_escaped, mut compact) = (false, false, text.to_owned());
+    compact.retain(|letter| {
+        in_string ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        in_string || letter != ' '
+    });
+    compact.into()
+}
+
+struct Writer {
+    out: Vec<u8>,
+    limit: usize,
+}
+
+impl Writer {
+    fn value(&mut self, kind: u8, mut input: Input<'_>, depth: usize) -> Option<()> {
+        let text = match kind {
+            _ if depth > MAX_DEPTH || self.out.len() > self.limit => return None,
+            0..=3 => return self.container(kind < 2, 2 << (kind & 1), input.0, depth),
+            4 => ["null", "true", "false"].get(usize::from(input.byte()?))?.to_string(),
+            5..=10 => return write!(self.out, "{}", input.integer(2 << ((kind - 5) / 2), kind & 1 == 0)?).ok(),
+            11 => double(f64::from_bits(input.le(8)?))?,
+            12 => return self.string(sized(input)?),
+            15 => return self.opaque(input.byte()?, Input(sized(input)?)),
+            _ => return None,
+        };
+        self.out.write_all(text.as_bytes()).ok()
+    }
+
+    /// `width` is that of its counts and offsets.
+    fn container(&mut self, is_object: bool, width: usize, bytes: &[u8], depth: usize) -> Option<()> {
+        let mut entries = Input(bytes);
+        let (count, _size) = (entries.le(width)? as usize, entries.le(width)?);
+        let mut keys = Input(entries.take(if is_object { count * (width + 2) } else { 0 })?);
+        self.out.push(if is_object { b'{' } else { b'[' });
+        for index in 0..count {
+            self.out.extend(if index == 0 { "" } else { ", " }.bytes());
+            if is_object {
+                self.string(bytes.get(keys.le(width)? as usize..)?.get(..keys.le(2)? as usize)?)?;
+                self.out.extend(b": ");
+            }
+            let (kind, mut entry) = (entries.byte()?, Input(entries.take(width)?));
+            let is_inline = matches!((kind, width), (4..=6, _) | (7 | 8, 4));
+            self.value(
+                kind,
+                if is_inline { entry } else { Input(bytes.get(entry.le(width)? as usize..)?) },
+                depth + 1,
+            )?;
+        }
+        self.out.push(if is_object { b'}' } else { b']' });
+        Some(())
+    }
+
+    fn string(&mut self, bytes: &[u8]) -> Option<()> {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => serde_json::to_writer(&mut self.out, text).ok(),
+            // The conversion of the whole text reports it, as it does for a query's.
+            Err(_) => self.out.write_all(bytes).ok(),
+        }
+    }
+
+    /// A value of a column type.
+    fn opaque(&mut self, code: u8, mut input: Input<'_>) -> Option<()> {
+        let text = match code {
+            246 => {
+                let (precision, scale) = (input.byte()?.into(), input.byte()?.into());
+                return write!(self.out, "{}", decimal(&mut input, precision, scale)?).ok();
+            }
+            7 | 10..=12 => {
+                let packed = input.le(8)? as i64;
+                let (whole, fraction) = (packed.checked_abs()? >> 24, packed.checked_abs()? & 0xff_ffff);
+                match (code, date_time(whole)) {
+                    (10, (date, _)) => date_text(&date),
+                    (11, _) => time_text(packed.signum() * (clock(whole) + fraction)),
+                    (_, (date, us)) => format!("{} {}", date_text(&date), time_text(us + fraction)),
+                }
+            }
+            253 => return self.string(input.0),
+            _ => format!(
+                "base64:type{code}:{}",
+                Vec::from_iter(input.0.chunks(57).map(|it| STANDARD.encode(it))).join("\n")
+            ),
+        };
+        self.string(text.as_bytes())
+    }
+}
+
+/// The bytes after a length with seven bits in each byte.
+fn sized(mut input: Input<'_>) -> Option<&[u8]> {
+    let digits = input.take(input.0.iter().take(5).position(|byte| *byte < 0x80)? + 1)?;
+    input.take(digits.iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)))
+}
+
+/// The server writes an exponent only for very small numbers and large whole ones.
+fn double(number: f64) -> Option<String> {
+    let scientific = format!("{number:e}");
+    Some(match (scientific.split_once('e')?.1.parse::<i32>().ok()?, number.fract() == 0.0) {
+        (..-15, _) | (15.., true) => scientific,
+        (_, true) => format!("{number}.0"),
+        (_, false) => number.to_string(),
+    })
+}

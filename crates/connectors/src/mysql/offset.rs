@@ -1,0 +1,113 @@
+//! Source offsets in Debezium's format, with further keys for the file's identity and a snapshot's progress.
+
+use std::fmt::{self, Display, Formatter};
+
+use connect_api::{Error, Result, SourceOffset, Text};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::gtid::GtidSet;
+use crate::incremental::RowKey;
+
+const FILE_ID: &str = "vltava_file_id";
+const PROGRESS: &str = "vltava_snapshot";
+
+/// A position in the binlog of one server.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Position {
+    pub file: Text,
+    pub pos: u64,
+    /// The id of the server that created the file, and the time. Other servers' files can have the same name.
+    pub file_id: Option<(u32, u32)>,
+}
+
+impl Position {
+    pub(super) fn new(file: &str, pos: u64) -> Position {
+        Position { file: file.into(), pos, file_id: None }
+    }
+
+    /// A key for comparisons.
+    pub(super) fn order(&self) -> (u64, u64) {
+        (self.file.rsplit_once('.').and_then(|(_, number)| number.parse().ok()).unwrap_or(0), self.pos)
+    }
+
+    /// Whether a stored position, which may lack the file's identity, is `other`.
+    pub(super) fn is(&self, other: &Position) -> bool {
+        self.pos == other.pos && self.file == other.file && self.file_id.is_none_or(|id| Some(id) == other.file_id)
+    }
+}
+
+impl Display for Position {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}", self.file, self.pos)
+    }
+}
+
+/// How far an unfinished snapshot has come. It reads the tables in the order of their names.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub(super) struct Cursor {
+    pub table: String,
+    /// The definition of the key that `last` belongs to.
+    pub order: String,
+    pub last: Option<RowKey>,
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Offset {
+    /// The end of the last complete transaction, or the BEGIN of a partly processed one.
+    pub position: Position,
+    /// The complete transactions, if the server has GTIDs.
+    pub gtids: Option<GtidSet>,
+    /// The processed events from BEGIN on, and the processed rows of the next event.
+    pub processed: (u64, u64),
+    pub server_id: u64,
+    pub seconds: u64,
+    pub snapshot: Option<Cursor>,
+}
+
+impl Offset {
+    pub(super) fn read(stored: &SourceOffset) -> Result<Offset> {
+        fn field<T>(stored: &SourceOffset, key: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
+            let Some(value) = stored.get(key).filter(|value| !value.is_null()) else { return Ok(None) };
+            parse(value.as_str().unwrap_or(&value.to_string())).map(Some).ok_or_else(|| invalid(key))
+        }
+        let number = |key| field(stored, key, |text| text.parse::<u64>().ok());
+        let is_true = |key: &str| stored.get(key).is_some_and(|it| *it == true || *it == "true" || *it == "INITIAL");
+        let file = stored.get("file").and_then(Value::as_str).filter(|file| !file.is_empty());
+        let position = Position {
+            file: file.ok_or_else(|| invalid("file"))?.into(),
+            pos: number("pos")?.ok_or_else(|| invalid("pos"))?,
+            file_id: field(stored, FILE_ID, |text| serde_json::from_str(text).ok())?,
+        };
+        let cursor = field(stored, PROGRESS, |text| serde_json::from_str(text).ok())?.unwrap_or_default();
+        Ok(Offset {
+            position,
+            gtids: field(stored, "gtids", GtidSet::parse)?,
+            processed: (number("event")?.unwrap_or(0), number("row")?.unwrap_or(0)),
+            server_id: number("server_id")?.unwrap_or(0),
+            seconds: number("ts_sec")?.unwrap_or(0),
+            snapshot: (is_true("snapshot") && !is_true("snapshot_completed")).then_some(cursor),
+        })
+    }
+
+    pub(super) fn write(&self) -> SourceOffset {
+        let (Position { file, pos, file_id }, (event, row)) = (&self.position, self.processed);
+        let numbers = [("ts_sec", self.seconds), ("server_id", self.server_id), ("event", event), ("row", row)];
+        let mut entries = vec![("file", json!(&**file)), ("pos", json!(pos))];
+        entries.extend(numbers.into_iter().filter(|it| it.1 != 0).map(|(key, number)| (key, json!(number))));
+        entries.extend(self.gtids.as_ref().map(|gtids| ("gtids", json!(gtids.to_string()))));
+        // The values of an offset must be primitives.
+        entries.extend(file_id.map(|id| (FILE_ID, json!(json!(id).to_string()))));
+        if let Some(cursor) = &self.snapshot {
+            entries.extend([("snapshot", json!("INITIAL")), (PROGRESS, json!(json!(cursor).to_string()))]);
+        }
+        entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+fn invalid(key: &str) -> Error {
+    Error::fatal(format!(
+        r#"the offset has no valid `{key}`; an offset looks like {{"file": "binlog.000003", "pos": 4}}"#
+    ))
+}

@@ -1,0 +1,187 @@
+//! Decodes the rows of binlog events into the same cells that a query returns.
+
+use connect_api::{Bytes, Decimal};
+use flate2::bufread::{DeflateDecoder, ZlibDecoder};
+
+use super::binlog::{Event, inflate};
+use super::catalog::SqlType;
+use super::input::{Input, bit};
+use super::json;
+use crate::debezium::time::{Date, SECOND_US};
+use crate::debezium::values;
+
+pub(super) const ZERO_DATE: Date = Date { year: 0, month: 0, day: 0 };
+
+/// A value as the database has it.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Cell {
+    Null,
+    Integer(i128),
+    Float(f64),
+    Decimal(Decimal),
+    /// Microseconds.
+    Time(i64),
+    /// A date, which can be invalid, and the microseconds of its day.
+    DateTime(Date, i64),
+    /// Text has the character set of its column.
+    Bytes(Bytes),
+}
+
+/// How the binlog stores a column.
+#[derive(Default)]
+pub(super) struct Layout {
+    pub sql: SqlType,
+    /// The bytes of a number, or of a string's length.
+    pub width: usize,
+    /// The most bytes of a CHAR or VARCHAR.
+    pub length: Option<usize>,
+    pub is_fixed: bool,
+    pub is_compressed: bool,
+    pub collation: Option<usize>,
+    pub labels: Vec<Bytes>,
+    /// What separates the labels of a SET in its character set.
+    pub comma: &'static [u8],
+}
+
+/// The rows of an event, and whether they have all of the table's `count` columns.
+pub(super) fn images(event: &Event, op: &str, count: usize) -> Option<(Bytes, bool)> {
+    let mut input = Input(event.body.get(8..)?);
+    if matches!(event.code, 30..=32 | 39 | 169..=171) {
+        let extra = input.le(2)?.checked_sub(2)?;
+        input.take(extra as usize)?;
+    }
+    let mut is_full = input.packed()? == count;
+    for _ in 0..if op == "u" { 2 } else { 1 } {
+        let present = input.take(count.div_ceil(8))?;
+        is_full &= (0..count).all(|index| bit(present, index));
+    }
+    Some((event.tail(input)?, is_full))
+}
+
+/// Reads one row from `input`, which is a part of `buffer`.
+pub(super) fn read(layouts: &[Layout], input: &mut Input<'_>, buffer: &Bytes, cells: &mut Vec<Cell>) -> Option<()> {
+    let nulls = input.take(layouts.len().div_ceil(8))?;
+    cells.clear();
+    for (index, layout) in layouts.iter().enumerate() {
+        cells.push(if bit(nulls, index) { Cell::Null } else { layout.read(input, buffer)? });
+    }
+    Some(())
+}
+
+impl Layout {
+    /// Whether it looks like MariaDB's UUID, INET4 or INET6.
+    pub(super) fn may_be_plugin_type(&self) -> bool {
+        self.sql == SqlType::Binary && self.is_fixed && matches!(self.length, Some(4 | 16))
+    }
+
+    fn read(&self, input: &mut Input<'_>, buffer: &Bytes) -> Option<Cell> {
+        Some(match self.sql {
+            SqlType::Integer { width, is_unsigned } => Cell::Integer(input.integer(width, is_unsigned)?),
+            SqlType::Float => Cell::Float(f32::from_bits(input.le(4)? as u32).into()),
+            SqlType::Double => Cell::Float(f64::from_bits(input.le(8)?)),
+            SqlType::Decimal { precision, scale } => Cell::Decimal(decimal(input, precision, scale)?),
+            SqlType::Bit(bits) => Cell::Integer(input.be(bits.div_ceil(8))?.into()),
+            SqlType::Year => {
+                Cell::Integer(input.byte().map(|year| if year == 0 { 0 } else { 1900 + i128::from(year) })?)
+            }
+            SqlType::Date => {
+                let packed = input.le(3)? as i64;
+                Cell::DateTime(Date { year: packed >> 9, month: packed >> 5 & 15, day: packed & 31 }, 0)
+            }
+            SqlType::Time(digits) => {
+                // The time and its fraction are one biased number.
+                let width = digits.div_ceil(2);
+                let packed = input.be(3 + width)? as i64 - (0x80_0000 << (8 * width));
+                let (whole, fraction) = (packed.abs() >> (8 * width), packed.abs() % (1 << (8 * width)));
+                Cell::Time(packed.signum() * (clock(whole) + fraction * 100_i64.pow(3 - width as u32)))
+            }
+            SqlType::DateTime(digits) => {
+                let (date, us) = date_time(input.be(5)? as i64 & 0x7f_ffff_ffff);
+                Cell::DateTime(date, us + fraction(input, digits)?)
+            }
+            SqlType::Timestamp(digits) => match (input.be(4)? as i64, fraction(input, digits)?) {
+                (0, 0) => Cell::DateTime(ZERO_DATE, 0),
+                (seconds, us) => {
+                    let day = jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::from_second(seconds).ok()?);
+                    let date = Date { year: day.year().into(), month: day.month().into(), day: day.day().into() };
+                    Cell::DateTime(date, seconds % 86_400 * SECOND_US + us)
+                }
+            },
+            // The number 0 is the empty string.
+            SqlType::Enum => Cell::Bytes(
+                self.labels.get((input.le(self.width)? as usize).wrapping_sub(1)).cloned().unwrap_or_default(),
+            ),
+            SqlType::Set => {
+                let members = input.take(self.width)?;
+                let labels = self.labels.iter().enumerate().filter(|(index, _)| bit(members, *index));
+                Cell::Bytes(Vec::from_iter(labels.map(|(_, label)| &label[..])).join(self.comma).into())
+            }
+            SqlType::Json => Cell::Bytes(json::to_text(input.prefixed(self.width)?)?.into()),
+            _ => Cell::Bytes(self.string(input.prefixed(self.width)?, buffer)?),
+        })
+    }
+
+    fn string(&self, stored: &[u8], buffer: &Bytes) -> Option<Bytes> {
+        match (stored, self.length) {
+            ([0, plain @ ..], _) if self.is_compressed => Some(buffer.slice_ref(plain)),
+            ([header, rest @ ..], _) if self.is_compressed => {
+                let mut rest = Input(rest);
+                let size = rest.be((header & 7).into())?;
+                if header & 8 == 0 {
+                    inflate(size, ZlibDecoder::new(rest.0))
+                } else {
+                    inflate(size, DeflateDecoder::new(rest.0))
+                }
+            }
+            // The binlog leaves out the trailing zeros of a BINARY.
+            (_, Some(length)) if self.is_fixed && self.sql == SqlType::Binary && stored.len() < length => {
+                Some(stored.iter().copied().chain(std::iter::repeat(0)).take(length).collect())
+            }
+            _ => Some(buffer.slice_ref(stored)),
+        }
+    }
+}
+
+fn fraction(input: &mut Input<'_>, digits: usize) -> Option<i64> {
+    let width = digits.div_ceil(2);
+    Some(input.be(width)? as i64 * 100_i64.pow(3 - width as u32))
+}
+
+/// The microseconds of packed hours, minutes and seconds.
+pub(super) fn clock(packed: i64) -> i64 {
+    ((packed >> 12) * 3600 + (packed >> 6 & 63) * 60 + (packed & 63)) * SECOND_US
+}
+
+pub(super) fn date_time(packed: i64) -> (Date, i64) {
+    (Date { year: (packed >> 22) / 13, month: (packed >> 22) % 13, day: packed >> 17 & 31 }, clock(packed & 0x1_ffff))
+}
+
+pub(super) fn date_text(Date { year, month, day }: &Date) -> String {
+    format!("{year:04}-{month:02}-{day:02}")
+}
+
+pub(super) fn time_text(us: i64) -> String {
+    let (sign, seconds) = (if us < 0 { "-" } else { "" }, us.abs() / SECOND_US);
+    format!("{sign}{:02}:{:02}:{:02}.{:06}", seconds / 3600, seconds / 60 % 60, seconds % 60, us.abs() % SECOND_US)
+}
+
+/// A decimal has groups of nine digits from the point outwards. The first bit is set, and a negative number is inverted.
+pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> Option<Decimal> {
+    let (whole, is_negative) = (precision.checked_sub(scale)?, *input.0.first()? < 0x80);
+    let groups = [whole % 9].into_iter().chain(std::iter::repeat_n(9, whole / 9 + scale / 9)).chain([scale % 9]);
+    let (mut small, mut large, is_large) = (0_i128, String::new(), precision > 36);
+    for (index, digits) in groups.filter(|digits| *digits > 0).enumerate() {
+        let width = digits.div_ceil(2).min(4);
+        let mask = (1 << (8 * width - usize::from(index == 0))) - 1;
+        let group = input.be(width).map(|group| if is_negative { !group } else { group })? & mask;
+        if is_large {
+            large += &format!("{group:0digits$}");
+        } else {
+            small = small * 10_i128.pow(digits as u32) + i128::from(group);
+        }
+    }
+    if is_large {
+        return format!("{}{large}e-{scale}", if is_negative { "-" } else { "" }).parse().ok();
+    }
+    values::small(if is_negative { -small } else { small }, scale as i32)
+}

@@ -1,0 +1,103 @@
+//! Reads the existing rows in one view, table by table and in key order.
+
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+use serde_json::json;
+
+use super::capture::Capture;
+use super::catalog::{Definition, Name};
+use super::offset::Cursor;
+use super::select::{Order, Select};
+use super::view::View;
+use super::wire::Wire;
+use crate::debezium::envelopes::set_marker;
+use crate::debezium::keys::snapshot_query;
+
+/// A query that sorts or filters a large table can be silent for long.
+const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+/// Writes the tables' DDL to the topic of schema changes.
+pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
+    if capture.settings.config.flag("include.schema.changes") {
+        for name in tables {
+            let Some(Definition { ddl, .. }) = capture.catalog.describe(name).await? else { continue };
+            capture.events.schema_change("CREATE", name, &ddl, &capture.snapshot_source("true"));
+            if capture.is_full() {
+                capture.flush().await?;
+            }
+        }
+    }
+    capture.flush().await
+}
+
+/// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
+pub(super) async fn run(capture: &mut Capture, mut view: View) -> Result<()> {
+    capture.host.set_detail("phase", "snapshot".into());
+    view.wire.timeout = READ_TIMEOUT;
+    view.wire.query("SAVEPOINT unlocked").await?;
+    for (index, name) in view.tables.iter().enumerate() {
+        let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
+        if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
+            let outcome = read(capture, &mut view.wire, name, cursor, view.tables.len() - index).await;
+            outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
+            // This releases the table's metadata lock, behind which DDL and then all other statements would wait.
+            view.wire.query("ROLLBACK TO unlocked").await?;
+        }
+    }
+    drop(view);
+    if let Some(last) = capture.events.envelopes.records.last_mut() {
+        set_marker(last, "last");
+    }
+    capture.offset.snapshot = None;
+    capture.host.set_detail("snapshot", serde_json::Value::Null);
+    capture.flush().await
+}
+
+async fn read(capture: &mut Capture, wire: &mut Wire, name: &Name, stored: Cursor, tables_left: usize) -> Result<()> {
+    let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
+    // The lock keeps the definition as it is.
+    wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
+    let definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
+    let table = capture.table(definition)?;
+    if !table.definition.is_transactional {
+        table.warn(
+            "engine",
+            "writers wait while the snapshot reads this table, and it can include later changes; use InnoDB",
+        );
+    }
+    let custom = snapshot_query(&settings.config, &table.id);
+    let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
+    let mut cursor = Cursor { table: name.to_string(), order: order.signature(), last: None, is_complete: false };
+    let last = stored.last.as_ref().filter(|_| stored.table == cursor.table && stored.order == cursor.order);
+    let sql = custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
+    let select = Select::start(wire, &sql, &table, custom.is_some()).await?;
+    let mut source = capture.snapshot_source(match last {
+        Some(_) => "true",
+        None if stored.table.is_empty() => "first",
+        None => "first_in_data_collection",
+    });
+    let (mut cells, mut rows) = (Vec::new(), 0_u64);
+    while let Some(bytes) = select.next(wire, &mut cells).await? {
+        if capture.is_full() {
+            let estimate = table.definition.estimated_rows;
+            let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
+            capture.host.set_detail("snapshot", detail);
+            capture.flush().await?;
+        }
+        source.marker = if rows == 0 { source.marker } else { "true" };
+        capture.events.row("r", &table, &cells, &source)?;
+        (rows, capture.batch_bytes) = (rows + 1, capture.batch_bytes + bytes);
+        if capture.is_full() {
+            cursor.last = order.literals(&cells);
+            capture.offset.snapshot = Some(cursor.clone());
+        }
+    }
+    if rows > 0 {
+        capture.offset.snapshot = Some(Cursor { is_complete: true, ..cursor });
+        if let Some(last) = capture.events.envelopes.records.last_mut().filter(|_| source.marker != "first") {
+            set_marker(last, "last_in_data_collection");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! Finds the kind and the tables of a statement in the binlog. Columns come from table maps, so it reads none.
+
+use std::borrow::Cow;
+
+use connect_api::Bytes;
+
+use super::binlog::Event;
+use super::catalog::Name;
+use super::input::{Input, text};
+
+/// The parts of a QUERY event.
+pub(super) struct Query {
+    pub thread: u32,
+    pub database: String,
+    /// The collation whose character set `sql` has.
+    pub collation: usize,
+    pub sql: Bytes,
+}
+
+impl Query {
+    pub(super) fn parse(event: &Event) -> Option<Query> {
+        let mut input = Input(&event.body);
+        let (thread, _time, length, _error, size) =
+            (input.le(4)?, input.le(4)?, input.byte()?, input.le(2)?, input.le(2)?);
+        // LOAD DATA has a longer header.
+        input.take(if event.code == 18 { 13 } else { 0 })?;
+        let mut variables = Input(input.take(size as usize)?);
+        // The flags, the SQL mode, the catalog and the auto-increment settings precede the character sets.
+        let collation = loop {
+            match variables.byte() {
+                Some(0 | 3) => variables.take(4)?,
+                Some(1) => variables.take(8)?,
+                Some(6) => variables.prefixed(1)?,
+                Some(4) => break variables.le(2)? as usize,
+                _ => break 0,
+            };
+        };
+        let database = text(input.take(length.into())?);
+        input.byte()?;
+        Some(Query { thread: thread as u32, database, collation, sql: event.tail(input)? })
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Statement {
+    /// A change of rows in statement format, with its table if it clearly has only one.
+    Change(Option<Name>),
+    Truncate(Name),
+    Ddl(Ddl),
+    /// Accounts, routines and maintenance.
+    Other,
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Ddl {
+    /// `CREATE`, `ALTER` or `DROP`.
+    pub action: &'static str,
+    /// The name of a database has an empty table.
+    pub names: Vec<Name>,
+    /// Whether it can remove, add or convert rows.
+    pub changes_rows: bool,
+    pub renames: bool,
+    pub has_boolean: bool,
+}
+
+/// The text, and the quote that it had.
+type Token<'a> = (Cow<'a, str>, Option<char>);
+
+fn next_token<'a>(sql: &mut &'a str) -> Option<Token<'a>> {
+    let after = |text: &'a str, end: &str| text.split_once(end).map_or("", |parts| parts.1);
+    loop {
+        let rest = sql.trim_ascii_start();
+        // The content of a versioned comment is code.
+        *sql = match rest.as_bytes() {
+            [b'/', b'*', b'!', ..] | [b'/', b'*', b'M', b'!', ..] => {
+                after(rest, "!").trim_start_matches(char::is_numeric)
+            }
+            [b'/', b'*', ..] => after(&rest[2..], "*/"),
+            [b'*', b'/', ..] => &rest[2..],
+            [b'#', ..] | [b'-', b'-', ..=b' ', ..] => after(rest, "\n"),
+            _ => break *sql = rest,
+        };
+    }
+    let mut letters = sql.chars();
+    let first = letters.next()?;
+    if !"`'\"".contains(first) {
+        let ends_word = |it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !"_$".contains(it);
+        let (word, rest) = sql.split_at(sql.find(ends_word).unwrap_or(sql.len()).max(1));
+        *sql = rest;
+        return Some((word.into(), None));
+    }
+    let mut content = String::new();
+    while let Some(letter) = letters.next().filter(|it| *it != first || letters.as_str().starts_with(first)) {
+        content.push(match letter {
+            '\\' if first != '`' => match letters.next()? {
+                '0' => '\0',
+                'n' => '\n',
+                'r' => '\r',
+                'Z' => '\x1a',
+                other => other,
+            },
+            _ if letter == first => letters.next()?,
+            _ => letter,
+        });
+    }
+    *sql = letters.as_str();
+    Some((content.into(), Some(first)))
+}
+
+pub(super) fn tokens(mut sql: &str) -> impl Iterator<Item = Token<'_>> + Clone {
+    std::iter::from_fn(move || next_token(&mut sql))
+}
+
+/// Whether a token is one of the space-separated keywords.
+fn is((text, quote): &Token<'_>, words: &str) -> bool {
+    quote.is_none() && words.split(' ').any(|word| word.eq_ignore_ascii_case(text))
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+    database: &'a str,
+}
+
+impl Parser<'_> {
+    fn eat(&mut self, words: &str) -> bool {
+        let mut rest = self.rest;
+        next_token(&mut rest).filter(|token| is(token, words)).inspect(|_| self.rest = rest).is_some()
+    }
+
+    fn skip(&mut self, words: &str) {
+        while self.eat(words) {}
+    }
+
+    /// Moves past the next of these words.
+    fn seek(&mut self, words: &str) -> bool {
+        std::iter::from_fn(|| next_token(&mut self.rest)).any(|token| is(&token, words))
+    }
+
+    fn has(&self, words: &str) -> bool {
+        tokens(self.rest).any(|token| is(&token, words))
+    }
+
+    fn has_pair(&self, first: &str, second: &str) -> bool {
+        tokens(self.rest).zip(tokens(self.rest).skip(1)).any(|pair| is(&pair.0, first) && is(&pair.1, second))
+    }
+
+    fn word(&mut self) -> String {
+        self.skip("IF NOT EXISTS");
+        next_token(&mut self.rest).unwrap_or_default().0.into_owned()
+    }
+
+    fn name(&mut self) -> Name {
+        let first = self.word();
+        if self.eat(".") { Name::new(&first, &self.word()) } else { Name::new(self.database, &first) }
+    }
+
+    fn statement(&mut self) -> Statement {
+        if self.eat("SET") && !(self.eat("STATEMENT") && self.seek("FOR")) {
+            return Statement::Other;
+        }
+        let is_analysis = self.eat("ANALYZE");
+        match &*self.word().to_ascii_uppercase() {
+            verb @ ("INSERT" | "REPLACE" | "UPDATE" | "DELETE" | "LOAD") => {
+                if verb == "LOAD" {
+                    self.seek("TABLE");
+                }
+                self.skip("LOW_PRIORITY HIGH_PRIORITY DELAYED QUICK IGNORE INTO FROM");
+                let name = self.name();
+                let is_alone = tokens(self.rest).next().is_none_or(|it| is(&it, "SET WHERE ORDER LIMIT"));
+                let is_single = !matches!(verb, "UPDATE" | "DELETE") || is_alone;
+                Statement::Change(is_single.then_some(name))
+            }
+            "SELECT" | "DO" | "CALL" | "WITH" | "(" => Statement::Change(None),
+            "FORMAT" if is_analysis => Statement::Change(None),
+            "TRUNCATE" => {
+                self.eat("TABLE");
+                Statement::Truncate(self.name())
+            }
+            "CREATE" => self.ddl("CREATE", false),
+            "ALTER" => self.ddl("ALTER", false),
+            "RENAME" => self.ddl("ALTER", true),
+            "DROP" => self.ddl("DROP", false),
+            _ => Statement::Other,
+        }
+    }
+
+    fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
+        let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
+        let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
+        self.skip("REPLACE ONLINE IGNORE UNIQUE FULLTEXT SPATIAL VECTOR");
+        if self.eat("DATABASE SCHEMA") {
+            let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
+            ddl.names.push(Name::new(&name, ""));
+        } else if self.eat("INDEX") && self.seek("ON") {
+            ddl = Ddl { action: "ALTER", names: vec![self.name()], ..Ddl::default() };
+        } else if self.eat("TABLE TABLES") {
+            ddl.names.push(self.name());
+            if action == "CREATE" && self.has("SELECT TABLE") {
+                return Statement::Change(ddl.names.pop());
+            }
+            ddl.has_boolean = self.has("BOOL BOOLEAN");
+            ddl.changes_rows |= action == "ALTER"
+                && (self.has("MODIFY CHANGE CONVERT TRUNCATE EXCHANGE DISCARD IMPORT DEFAULT AS AUTO_INCREMENT")
+                    || self.has_pair("DROP ADD NOT", "PARTITION PRIMARY NULL"));
+            let is_list = action == "DROP" || renames;
+            while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
+                if !self.eat("COLUMN INDEX KEY") {
+                    self.skip("TO AS");
+                    ddl.names.push(self.name());
+                    (ddl.changes_rows, ddl.renames) = (true, action == "ALTER");
+                }
+            }
+        } else {
+            return Statement::Other;
+        }
+        Statement::Ddl(ddl)
+    }
+}
+
+/// `database` is the session's default.
+pub(super) fn classify(sql: &str, database: &str) -> Statement {
+    Parser { rest: sql, database }.statement()
+}

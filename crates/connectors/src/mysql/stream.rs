@@ -1,0 +1,225 @@
+//! Follows the binlog from transaction to transaction, and keeps the offset.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::backfill::Backfill;
+use super::binlog::{Binlog, Kind};
+use super::capture::Capture;
+use super::changes::Changes;
+use super::events::Source;
+use super::offset::Offset;
+use super::server::Server;
+use super::signals::Inbox;
+use super::transaction::{Ending, Prepared, Transaction};
+use crate::debezium::time::SECOND_US;
+
+/// The time between offsets without records, and between checks for signals.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time for which records wait for a full batch while the binlog has input.
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
+
+pub(super) struct Stream<'a> {
+    server: Arc<Server>,
+    binlog: Binlog,
+    changes: Changes<'a>,
+    prepared: Prepared,
+    inbox: Inbox,
+    /// Whether the offset is still the one that the stream started with. It can be that of another server.
+    is_at_start: bool,
+    next_tick: Instant,
+    next_heartbeat: Option<Instant>,
+}
+
+impl<'a> Stream<'a> {
+    pub(super) async fn open(capture: &'a mut Capture) -> Result<Stream<'a>> {
+        let (server, config) = (capture.server.clone(), &capture.settings.config);
+        let replica = config.count("database.server.id") as u32;
+        let binlog = Binlog::open(&server, replica, &capture.offset.position, capture.offset.gtids.as_ref()).await?;
+        let next_heartbeat = (config.count("heartbeat.interval.ms") > 0).then(Instant::now);
+        let backfill = Backfill::new(server.end(&mut capture.catalog.wire).await?);
+        let (changes, prepared, inbox) = (Changes::new(capture, backfill), Prepared::default(), Inbox::default());
+        Ok(Stream {
+            server,
+            binlog,
+            changes,
+            prepared,
+            inbox,
+            is_at_start: true,
+            next_tick: Instant::now(),
+            next_heartbeat,
+        })
+    }
+
+    /// Streams for ever, or the transactions that are visible at `until`.
+    pub(super) async fn run(mut self, until: Option<&Offset>) -> Result<()> {
+        let phase = if until.is_some() { "streaming the changes before the snapshot" } else { "streaming" };
+        self.changes.capture.host.set_detail("phase", phase.into());
+        while until.is_none_or(|end| !self.has_reached(end)) {
+            let now = Instant::now();
+            if now >= self.next_tick {
+                Box::pin(self.tick()).await?;
+            }
+            if self.next_heartbeat.is_some_and(|time| now >= time) {
+                Box::pin(self.heartbeat()).await?;
+            }
+            let Changes { capture, backfill, .. } = &mut self.changes;
+            // Rows must not come between the two parts of a transaction that a restart has split.
+            let may_read = until.is_none() && !self.is_at_start && capture.queue.current().is_some();
+            if may_read && Box::pin(backfill.step(capture, &self.binlog.position)).await? && !self.binlog.has_input() {
+                continue;
+            }
+            if capture.record_count() > 0
+                && (capture.is_full() || now >= capture.last_flush + MAX_BATCH_DELAY || !self.binlog.has_input())
+            {
+                capture.flush().await?;
+            }
+            match Transaction::read(&mut self.binlog, &self.server).await? {
+                Some(transaction) if until.is_some_and(|end| self.is_invisible(&transaction, end)) => break,
+                Some(transaction) => self.process(transaction).await?,
+                None => self.idle(),
+            }
+        }
+        self.changes.capture.flush().await
+    }
+
+    fn has_reached(&self, end: &Offset) -> bool {
+        match (&self.changes.capture.offset.gtids, &end.gtids) {
+            (Some(own), Some(visible)) if !self.server.is_mariadb => own.contains(visible),
+            _ => self.binlog.position.order() >= end.position.order(),
+        }
+    }
+
+    fn is_invisible(&self, transaction: &Transaction, end: &Offset) -> bool {
+        match (&transaction.gtid, &end.gtids) {
+            (Some(gtid), Some(visible)) if !self.server.is_mariadb => !visible.has(gtid),
+            _ => transaction.begin.order() >= end.position.order(),
+        }
+    }
+
+    /// Moves the offset past events between transactions, so that older files can be purged.
+    fn idle(&mut self) {
+        // A start with GTIDs goes back to the beginning of a file.
+        self.is_at_start &= self.binlog.position.order() < self.changes.backfill.streamed.order();
+        if !self.is_at_start && self.binlog.position.file_id.is_some() {
+            let offset = &mut self.changes.capture.offset;
+            (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
+        }
+    }
+
+    async fn process(&mut self, mut transaction: Transaction) -> Result<()> {
+        let (capture, gtid) = (&mut *self.changes.capture, transaction.gtid.take());
+        let offset = &mut capture.offset;
+        let is_at_start = std::mem::take(&mut self.is_at_start);
+        let is_inherited = is_at_start && offset.position.file_id.is_none();
+        // After DDL, Debezium's GTIDs are one behind its position.
+        let is_repeated = is_inherited
+            && !transaction.is_explicit
+            && offset.position.is(&self.binlog.position)
+            && offset.seconds.abs_diff(transaction.seconds.into()) <= 1;
+        if !is_at_start || !offset.position.is(&transaction.begin) {
+            if offset.processed > (1, 0) {
+                let message = "the offset is within a transaction on another server, so its first records are repeated";
+                capture.settings.warn("binlog", "failover", message);
+            }
+            offset.processed = (0, 0);
+        }
+        (offset.seconds, offset.server_id) = (transaction.seconds.into(), transaction.server_id.into());
+        offset.position = transaction.begin.clone();
+        capture.batch_bytes += if capture.record_count() > 0 { transaction.bytes } else { 0 };
+        self.changes.source = Source {
+            marker: "false",
+            time_us: transaction.time_us.unwrap_or(i64::from(transaction.seconds) * SECOND_US),
+            server_id: transaction.server_id,
+            gtid: gtid.as_ref().map(|gtid| gtid.to_string().into()),
+            file: transaction.begin.file.clone(),
+            pos: transaction.begin.pos,
+            begin: transaction.begin.pos,
+            thread: transaction.thread,
+            ..Source::default()
+        };
+        match transaction.ending {
+            _ if is_repeated => {}
+            Ending::Commit | Ending::Rollback => self.emit(transaction, is_inherited).await?,
+            Ending::XaPrepare | Ending::XaRollback => self.prepared.note(transaction, &self.server),
+            Ending::XaCommit => match Box::pin(self.prepared.take(&transaction, &self.server)).await? {
+                Some(prepared) => {
+                    self.changes.backfill.note_xa_commit(transaction.xid);
+                    Box::pin(self.emit(prepared, false)).await?;
+                }
+                None => {
+                    self.changes.reject(Error::data("the rows of an XA COMMIT are in a purged binlog file")).await?
+                }
+            },
+        }
+        let offset = &mut self.changes.capture.offset;
+        (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
+        if let Some((gtids, gtid)) = offset.gtids.as_mut().zip(gtid) {
+            gtids.add(&gtid);
+        }
+        self.changes.backfill.streamed = self.binlog.position.clone();
+        Ok(())
+    }
+
+    /// Debezium numbers MariaDB's annotations too, although `include.query` decides whether the server sends them.
+    async fn emit(&mut self, mut transaction: Transaction, is_inherited: bool) -> Result<()> {
+        let (changes, mut replay) = (&mut self.changes, transaction.replay(&self.server).await?);
+        changes.begin(transaction.is_explicit)?;
+        let (mut index, mut number) = (0, 0);
+        while let Some(event) = replay.next().await? {
+            changes.capture.batch_bytes += event.body.len();
+            changes.source.pos = event.pos;
+            changes.source.time_us = transaction.time_us.unwrap_or(i64::from(event.seconds) * SECOND_US);
+            // A statement can change tables that a rollback does not restore.
+            if (!transaction.is_undone(index) || !matches!(event.kind, Kind::Rows(_)))
+                && let Err(error) = changes.apply(&event, number).await
+            {
+                Box::pin(changes.reject(error)).await?;
+            }
+            index += 1;
+            if event.kind != Kind::RowsQuery || !self.server.is_mariadb {
+                number += 1;
+            } else if is_inherited && number < changes.capture.offset.processed.0 {
+                changes.capture.offset.processed.0 -= 1;
+            }
+        }
+        changes.capture.events.envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
+        Ok(())
+    }
+
+    async fn tick(&mut self) -> Result<()> {
+        let Changes { capture, backfill, .. } = &mut self.changes;
+        while let Some((signal, position)) = capture.signals.as_mut().and_then(|signals| signals.try_recv().ok()) {
+            backfill.signal(capture, signal).await?;
+            capture.queue.topic = Some(position);
+        }
+        self.inbox.poll(capture, backfill).await?;
+        let (wire, position) = (&mut capture.catalog.wire, &self.binlog.position);
+        // An offset without GTIDs gets them when the stream is at the end.
+        let wants_gtids =
+            self.server.has_gtids && capture.offset.gtids.is_none() && capture.offset.position == *position;
+        let gtids = if wants_gtids { self.server.offset_at(wire, position.clone()).await?.gtids } else { None };
+        let end = self.server.end(wire).await?;
+        if wants_gtids && (self.server.is_mariadb || end.is(position)) {
+            capture.offset.gtids = gtids;
+        }
+        capture.host.set_detail("binlog", json!({"position": position.to_string(), "end": end.to_string()}));
+        capture.flush().await?;
+        self.next_tick = Instant::now() + TICK_INTERVAL;
+        Ok(())
+    }
+
+    async fn heartbeat(&mut self) -> Result<()> {
+        let (capture, config) = (&mut self.changes.capture, &self.server.settings.config);
+        if let Some(sql) = config.get("heartbeat.action.query") {
+            capture.catalog.wire.query(sql).await.map_err(|error| error.context("`heartbeat.action.query`"))?;
+        }
+        capture.events.envelopes.heartbeat();
+        self.next_heartbeat = Some(Instant::now() + config.millis("heartbeat.interval.ms"));
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! The schemas of one table, and the conversion of its rows to keys and values.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value};
+
+use super::catalog::Definition;
+use super::config::Settings;
+use super::rows::{Cell, ZERO_DATE};
+use super::types::Codec;
+use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
+use crate::debezium::selection::Mask;
+use crate::debezium::topics::topic;
+
+const UNFIT: &str = "does not fit its schema, as with a zero date, or text that is invalid in its character set; \
+    correct the row, change the type's handling mode, or exclude the column";
+const CASCADES: [&str; 4] = [" ON DELETE CASCADE", " ON DELETE SET NULL", " ON UPDATE CASCADE", " ON UPDATE SET NULL"];
+
+/// How a column becomes a field.
+struct Conversion {
+    /// The position of the column in a row.
+    index: usize,
+    codec: Codec,
+    mask: Option<Mask>,
+    /// A bit for each kind of warning that it has had.
+    warned: AtomicU8,
+}
+
+/// The fields of a key or a row.
+struct Fields {
+    schema: Schema,
+    conversions: Vec<Conversion>,
+    is_strict: bool,
+}
+
+/// A captured table. It is built once for each definition.
+pub(super) struct Table {
+    pub definition: Definition,
+    /// `DATABASE.TABLE`.
+    pub id: Text,
+    pub database: Text,
+    pub name: Text,
+    pub topic: Text,
+    pub envelope: Schema,
+    key: Fields,
+    row: Fields,
+    settings: Arc<Settings>,
+}
+
+impl Table {
+    pub(super) fn new(definition: Definition, settings: &Arc<Settings>, envelopes: &Envelopes) -> Result<Table> {
+        let (config, selection, columns) = (&settings.config, &settings.selection, &definition.columns);
+        let (id, topic) =
+            (definition.name.to_string(), topic(&definition.name.database, &definition.name.table, config));
+        let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
+        let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
+            let mut conversions = Vec::new();
+            for &index in indexes {
+                let (column, name) = (&columns[index], &names[index]);
+                let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
+                let mask = selection.mask(name)?.filter(|_| !is_key);
+                if let Some(mask) = &mask {
+                    if codec.schema.kind != Type::String && !matches!(mask, Mask::Truncate(_)) {
+                        settings.warn(name, "not masked", "masks apply only to strings; exclude the column instead");
+                    }
+                    codec.schema = mask.describe(codec.schema, column.length.unwrap_or(usize::MAX));
+                }
+                conversions.push(Conversion { index, codec, mask, warned: AtomicU8::new(0) });
+            }
+            let field =
+                |it: &Conversion| Field::new(field_name(config, &columns[it.index].name), it.codec.schema.clone());
+            let name = schema_name(config, &topic, if is_key { "Key" } else { "Value" });
+            let is_strict = is_key || config.text("event.converting.failure.handling.mode") == "fail";
+            Ok(Fields {
+                schema: row_schema(name, conversions.iter().map(field))?.with_optional(!is_key),
+                conversions,
+                is_strict,
+            })
+        };
+        let mut captured = Vec::new();
+        for (index, column) in columns.iter().enumerate() {
+            // The binlog has the hidden columns of some indexes.
+            let is_hidden =
+                column.declared.is_empty() && ["DB_ROW_HASH_", "!hidden!"].iter().any(|it| column.name.starts_with(it));
+            captured.extend((!is_hidden && selection.columns.allows(&names[index])?).then_some(index));
+        }
+        let (configured, is_complete) = selection.key_columns(&id, &names)?;
+        if !is_complete {
+            settings.warn(&id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
+        }
+        let (key, row) = (
+            fields(if configured.is_empty() { &definition.key } else { &configured }, true)?,
+            fields(&captured, false)?,
+        );
+        Ok(Table {
+            envelope: envelopes.envelope(&row.schema).named(schema_name(config, &topic, "Envelope")),
+            database: definition.name.database.as_str().into(),
+            name: definition.name.table.as_str().into(),
+            settings: settings.clone(),
+            id: id.into(),
+            topic: topic.into(),
+            key,
+            row,
+            definition,
+        })
+    }
+
+    /// Whether a key or value contains the column at `index`.
+    pub(super) fn uses(&self, index: usize) -> bool {
+        self.key.conversions.iter().chain(&self.row.conversions).any(|it| it.index == index)
+    }
+
+    pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
+        if self.key.conversions.is_empty() {
+            return Ok(Data::NULL);
+        }
+        Ok(Data::new(self.key.schema.clone(), self.convert(&self.key, cells)?))
+    }
+
+    pub(super) fn row(&self, cells: &[Cell]) -> Result<Value> {
+        self.convert(&self.row, cells)
+    }
+
+    pub(super) fn changes_key(&self, old: &[Cell], new: &[Cell]) -> bool {
+        self.key.conversions.iter().any(|it| old.get(it.index) != new.get(it.index))
+    }
+
+    pub(super) fn warn(&self, kind: &str, message: &str) {
+        self.settings.warn(&self.id, kind, message);
+    }
+
+    fn convert(&self, fields: &Fields, cells: &[Cell]) -> Result<Value> {
+        let mut values = Vec::with_capacity(fields.conversions.len());
+        for conversion in &fields.conversions {
+            let (codec, cell, mut loss) = (&conversion.codec, cells.get(conversion.index).unwrap_or(&Cell::Null), None);
+            let value = match codec.convert(cell, &mut loss) {
+                Some(value) => value,
+                None if matches!(cell, Cell::Null) && codec.schema.optional => Value::Null,
+                None => self.replace(conversion, cell, fields.is_strict)?,
+            };
+            if let Some(loss) = loss {
+                self.warn_once(conversion, 1, "changed", format_args!("a value has {loss}"));
+            }
+            values.push(match &conversion.mask {
+                Some(mask) => mask.apply(
+                    value,
+                    &codec.schema,
+                    self.definition.columns[conversion.index].length.unwrap_or(usize::MAX),
+                ),
+                None => value,
+            });
+        }
+        Ok(Struct::new(fields.schema.clone(), values).into())
+    }
+
+    #[cold]
+    fn replace(&self, conversion: &Conversion, cell: &Cell, is_strict: bool) -> Result<Value> {
+        // Old tables have zero dates in their keys too.
+        if self.row.is_strict || (is_strict && *cell != Cell::DateTime(ZERO_DATE, 0)) {
+            let column = &self.definition.columns[conversion.index].name;
+            return Err(Error::fatal(format!("a value of {}.{column} {UNFIT}", self.id)));
+        }
+        let outcome = "Such values become null, or the default of a required column, unless \
+            `event.converting.failure.handling.mode` is `fail`";
+        self.warn_once(conversion, 2, "replaced", format_args!("a value {UNFIT}. {outcome}"));
+        let schema = &conversion.codec.schema;
+        Ok(if schema.optional {
+            Value::Null
+        } else {
+            schema.default.clone().unwrap_or_else(|| conversion.codec.zero())
+        })
+    }
+
+    #[cold]
+    fn warn_once(&self, conversion: &Conversion, bit: u8, kind: &str, message: impl Display) {
+        if conversion.warned.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
+            self.settings.warn(
+                format_args!("{}.{}", self.id, self.definition.columns[conversion.index].name),
+                kind,
+                message,
+            );
+        }
+    }
+}
+
+/// Whether a foreign key in this DDL changes rows by itself.
+pub(super) fn has_cascade(ddl: &str) -> bool {
+    let ddl = ddl.to_ascii_uppercase();
+    CASCADES.iter().any(|action| ddl.contains(action))
+}

@@ -1,0 +1,164 @@
+//! Reads a table's definition from its TABLE_MAP event, which describes the table at that point of the binlog.
+
+use connect_api::{Bytes, Error, Result};
+
+use super::catalog::{Catalog, Column, Definition, Name, SqlType};
+use super::input::{Input, bit, text};
+use super::rows::Layout;
+
+const BINARY_COLLATION: usize = 63;
+const MAX_COLUMNS: usize = 4096;
+/// The fields of the optional metadata. The character sets of columns follow each default character set.
+const SIGNEDNESS: usize = 1;
+const DEFAULT_CHARSET: usize = 2;
+const COLUMN_NAMES: usize = 4;
+const SET_LABELS: usize = 5;
+const ENUM_LABELS: usize = 6;
+const GEOMETRY_TYPES: usize = 7;
+const SIMPLE_KEY: usize = 8;
+const KEY_WITH_PREFIXES: usize = 9;
+const LABELS_DEFAULT_CHARSET: usize = 10;
+
+pub(super) struct TableMap {
+    pub layouts: Vec<Layout>,
+    /// Without what needs the character sets.
+    definition: Definition,
+}
+
+/// Reads the start of the event's body.
+pub(super) fn name(input: &mut Input<'_>) -> Option<Name> {
+    let (_id_and_flags, database, _, table, _) =
+        (input.take(8)?, input.prefixed(1)?, input.byte()?, input.prefixed(1)?, input.byte()?);
+    Some(Name { database: text(database), table: text(table) })
+}
+
+fn numbers(mut input: Input<'_>) -> Vec<usize> {
+    std::iter::from_fn(|| input.packed()).collect()
+}
+
+/// The collations of one group of columns: a default with exceptions, or a list.
+fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
+    let (default, list) = (numbers(fields[0]), numbers(fields[1]));
+    (0..).map(move |index| match &default[..] {
+        [usual, others @ ..] => others.as_chunks::<2>().0.iter().find(|it| it[0] == index).map_or(*usual, |it| it[1]),
+        [] => list.get(index).copied().unwrap_or(BINARY_COLLATION),
+    })
+}
+
+impl TableMap {
+    pub(super) fn parse(body: &[u8], is_mariadb: bool) -> Option<TableMap> {
+        let mut input = Input(body);
+        let (name, codes) = (name(&mut input)?, input.string().filter(|it| (1..=MAX_COLUMNS).contains(&it.len()))?);
+        let (mut details, nullable) = (Input(input.string()?), input.take(codes.len().div_ceil(8))?);
+        let mut fields = [Input::default(); 256];
+        while let Some(field) = input.byte() {
+            fields[usize::from(field)] = Input(input.string()?);
+        }
+        let mut signs = fields[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |shift| byte << shift >= 0x80));
+        let (mut of_texts, mut of_labels) =
+            (collations(&fields[DEFAULT_CHARSET..]), collations(&fields[LABELS_DEFAULT_CHARSET..]));
+        let (mut layouts, mut columns) = (Vec::new(), Vec::new());
+        for (index, code) in codes.iter().enumerate() {
+            let mut layout = layout(*code, &mut details)?;
+            match layout.sql {
+                SqlType::Integer { ref mut is_unsigned, .. } => *is_unsigned = signs.next() == Some(true),
+                SqlType::Float | SqlType::Double | SqlType::Decimal { .. } | SqlType::Year => _ = signs.next(),
+                SqlType::Vector => _ = of_texts.next(),
+                SqlType::Text => {
+                    layout.collation = of_texts.next().filter(|id| *id != BINARY_COLLATION);
+                    layout.sql = if layout.collation.is_some() { SqlType::Text } else { SqlType::Binary };
+                }
+                SqlType::Enum | SqlType::Set => {
+                    let labels = &mut fields[if layout.sql == SqlType::Set { SET_LABELS } else { ENUM_LABELS }];
+                    for _ in 0..labels.packed().unwrap_or(0) {
+                        layout.labels.push(Bytes::copy_from_slice(labels.string()?));
+                    }
+                    layout.collation = of_labels.next();
+                }
+                SqlType::Geometry => {
+                    if is_mariadb {
+                        of_texts.next();
+                    }
+                    layout.sql = if fields[GEOMETRY_TYPES].packed() == Some(1) { SqlType::Point } else { layout.sql };
+                }
+                _ => {}
+            }
+            if let Some(name) = fields[COLUMN_NAMES].string().map(text) {
+                let (sql, length, is_optional) = (layout.sql, layout.length, bit(nullable, index));
+                columns.push(Column { name, sql, length, is_optional, ..Column::default() });
+            }
+            layouts.push(layout);
+        }
+        let mut key = numbers(fields[SIMPLE_KEY]);
+        key.extend(numbers(fields[KEY_WITH_PREFIXES]).into_iter().step_by(2));
+        let is_valid = key.iter().all(|index| *index < columns.len());
+        is_valid.then(|| TableMap { layouts, definition: Definition { name, columns, key, ..Definition::default() } })
+    }
+
+    /// `known` has columns from the catalog. One with the same name and type adds what the event lacks.
+    pub(super) async fn define(&mut self, catalog: &mut Catalog, known: &[Column]) -> Result<Definition> {
+        let mut definition = self.definition.clone();
+        if definition.columns.len() != self.layouts.len() {
+            return Err(Error::data(
+                "the binlog lacks the names of the columns; run SET GLOBAL binlog_row_metadata = FULL. To take over \
+                from Debezium, let it pass that point first",
+            ));
+        }
+        for (column, layout) in definition.columns.iter_mut().zip(&mut self.layouts) {
+            if let Some(collation) = layout.collation {
+                let (charset, width) = catalog.charset(collation).await?;
+                column.labels =
+                    layout.labels.iter().map(|it| charset.decode(it).unwrap_or_default().to_string()).collect();
+                layout.comma = charset.comma();
+                (column.charset, column.length) = (charset, layout.length.map(|bytes| bytes / width));
+            }
+            // MariaDB logs its own types as binary strings.
+            let fits = |known: &Column| match (known.sql, layout.sql) {
+                (SqlType::Uuid | SqlType::Inet, _) => layout.may_be_plugin_type(),
+                (SqlType::Vector, SqlType::Binary) => true,
+                (known, logged) => known == logged,
+            };
+            if let Some(known) = known.iter().find(|known| known.name == column.name && fits(known)) {
+                (column.sql, column.declared, column.default) =
+                    (known.sql, known.declared.clone(), known.default.clone());
+            }
+        }
+        Ok(definition)
+    }
+}
+
+/// Reads the details of a type code. It does not know signedness and character sets.
+fn layout(code: u8, details: &mut Input<'_>) -> Option<Layout> {
+    let mut byte = || details.byte().map(usize::from);
+    let of = |sql, width| Layout { sql, width, is_compressed: matches!(code, 140 | 141), ..Layout::default() };
+    let integer = |width| of(SqlType::Integer { width, is_unsigned: false }, width);
+    let string = |length| Layout { length: Some(length), ..of(SqlType::Text, 1 + usize::from(length > 255)) };
+    Some(match code {
+        1 => integer(1),
+        2 => integer(2),
+        9 => integer(3),
+        3 => integer(4),
+        8 => integer(8),
+        4 => of(SqlType::Float, byte()?),
+        5 => of(SqlType::Double, byte()?),
+        246 => of(SqlType::Decimal { precision: byte()?, scale: byte()? }, 0),
+        16 => of(SqlType::Bit((byte()? + 8 * byte()?).min(64)), 0),
+        13 => of(SqlType::Year, 0),
+        10 | 14 => of(SqlType::Date, 0),
+        17 => of(SqlType::Timestamp(byte()?.min(6)), 0),
+        18 => of(SqlType::DateTime(byte()?.min(6)), 0),
+        19 => of(SqlType::Time(byte()?.min(6)), 0),
+        15 | 141 => string(byte()? | byte()? << 8),
+        252 | 140 => of(SqlType::Text, byte()?),
+        242 => of(SqlType::Vector, byte()?),
+        245 => of(SqlType::Json, byte()?),
+        255 => of(SqlType::Geometry, byte()?),
+        254 => match (byte()?, byte()?) {
+            (247, width) => of(SqlType::Enum, width),
+            (248, width) => of(SqlType::Set, width),
+            // Two inverted bits of the type are the high bits of the length.
+            (real, low) => Layout { is_fixed: true, ..string((!real & 0x30) << 4 | low) },
+        },
+        _ => return None,
+    })
+}

@@ -1,0 +1,58 @@
+//! The task as the worker sees it. The capture runs beside it, and is at most two batches ahead.
+
+use std::sync::Arc;
+
+use connect_api::{Error, Result, SourceBatch, SourceTask, TaskContext, TaskHost, async_trait};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::capture::Capture;
+use super::offset::Offset;
+use super::partition;
+use super::server::Server;
+use crate::incremental::{Queue, topic};
+
+pub(super) struct MySqlTask {
+    host: Arc<dyn TaskHost>,
+    batches: mpsc::Receiver<Result<SourceBatch>>,
+    stored: watch::Sender<u64>,
+    /// Dropping them closes the connections.
+    background: JoinSet<()>,
+}
+
+impl MySqlTask {
+    pub(super) async fn start(server: Arc<Server>, context: TaskContext) -> Result<MySqlTask> {
+        let ((stored, confirmed), (sender, batches)) = (watch::channel(0), mpsc::channel(1));
+        let (mut capture, mut background) = (Capture::new(server, &context, confirmed, sender).await?, JoinSet::new());
+        let TaskContext { connector, host, is_trial, .. } = context;
+        let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
+        capture.queue = previous.as_ref().map(Queue::read).transpose()?.unwrap_or_default();
+        if let Some(position) = topic::start(&connector, capture.queue.topic.clone()).filter(|_| !is_trial) {
+            let (sender, signals) = mpsc::channel(1);
+            (capture.queue.topic, capture.signals) = (Some(position.clone()), Some(signals));
+            background.spawn(topic::read(connector, host.clone(), position, sender));
+        }
+        background.spawn(capture.run(previous.as_ref().map(Offset::read).transpose()?, is_trial));
+        Ok(MySqlTask { host, batches, stored, background })
+    }
+}
+
+#[async_trait]
+impl SourceTask for MySqlTask {
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        tokio::select! {
+            biased;
+            batch = self.batches.recv() => batch.unwrap_or_else(|| Err(Error::failed("change capture has ended"))),
+            () = self.host.interrupted() => Ok(SourceBatch::default()),
+        }
+    }
+
+    async fn stored(&mut self, ticket: u64) -> Result<()> {
+        self.stored.send_replace(ticket);
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        self.background.shutdown().await;
+    }
+}

@@ -1,0 +1,265 @@
+//! Groups events into transactions.
+//!
+//! The binlog can contain rows that a later ROLLBACK, ROLLBACK TO or XA ROLLBACK undoes. So a transaction is read to its
+//! end before any of it is emitted. One that is too large to keep is then read again on another connection.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use connect_api::{Bytes, Error, Result};
+
+use super::binlog::{Binlog, Event, FIRST_POSITION, Kind};
+use super::gtid::Gtid;
+use super::input::{Input, malformed, text};
+use super::offset::Position;
+use super::server::Server;
+use super::statement::{Query, tokens};
+use super::table_map;
+
+/// The events that are kept of one transaction, and of all prepared XA transactions together.
+const MAX_KEPT_BYTES: usize = 2 << 20;
+const MAX_PREPARED: usize = 4096;
+/// The savepoints and the undone ranges of one transaction.
+const MAX_SAVEPOINTS: usize = 1 << 20;
+const MARIADB_STANDALONE: u8 = 1;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Ending {
+    #[default]
+    Commit,
+    Rollback,
+    XaPrepare,
+    XaCommit,
+    XaRollback,
+}
+
+#[derive(Default)]
+pub(super) struct Transaction {
+    /// The position of its first event after MySQL's GTID event.
+    pub begin: Position,
+    pub gtid: Option<Gtid>,
+    /// The time of the commit, which only MySQL's GTID event has.
+    pub time_us: Option<i64>,
+    pub seconds: u32,
+    pub server_id: u32,
+    pub thread: Option<u32>,
+    pub ending: Ending,
+    pub xid: String,
+    /// Whether it began with BEGIN. Otherwise it is one statement.
+    pub is_explicit: bool,
+    pub bytes: usize,
+    /// The number of its events from `begin` on.
+    pub count: usize,
+    /// All events, or none.
+    events: Vec<Event>,
+    /// Whether an event that was not kept may be of interest.
+    needs_second_read: bool,
+    savepoints: HashMap<String, usize>,
+    /// The indexes of the events that were rolled back, in order.
+    undone: Vec<Range<usize>>,
+}
+
+impl Transaction {
+    /// Reads a transaction, or returns `None` after an event between transactions.
+    pub(super) async fn read(binlog: &mut Binlog, server: &Server) -> Result<Option<Transaction>> {
+        let (mut transaction, mut is_open) = (Transaction::default(), false);
+        loop {
+            let event = binlog.next().await?;
+            let corrupt = || malformed(&format!("a transaction before {}", binlog.position));
+            match event.kind {
+                // A transaction at the end of a file is incomplete only if a crash has rolled it back.
+                Kind::Rotate | Kind::Format => return Ok(None),
+                Kind::Heartbeat | Kind::Marker if is_open => continue,
+                Kind::Heartbeat | Kind::Marker => return Ok(None),
+                Kind::Gtid if is_open => return Err(corrupt()),
+                Kind::Gtid => transaction.identify(&event).ok_or_else(corrupt)?,
+                _ => {}
+            }
+            is_open = true;
+            if event.kind == Kind::Gtid && !server.is_mariadb {
+                continue;
+            } else if transaction.count == 0 {
+                transaction.begin = Position { pos: event.pos, ..binlog.position.clone() };
+                (transaction.seconds, transaction.server_id) = (event.seconds, event.server_id);
+            }
+            let is_last = transaction.follow(&event).ok_or_else(corrupt)?;
+            transaction.count += 1;
+            transaction.bytes += event.body.len() + size_of::<Event>();
+            transaction.events.push(event);
+            if transaction.bytes > MAX_KEPT_BYTES {
+                transaction.discard(server);
+            }
+            if is_last {
+                return Ok(Some(transaction));
+            }
+        }
+    }
+
+    fn discard(&mut self, server: &Server) {
+        let is_wanted = |event: &Event| match event.kind {
+            Kind::TableMap => table_map::name(&mut Input(&event.body)).is_none_or(|it| server.settings.reads(&it)),
+            Kind::Query => !event.body.ends_with(b"\0BEGIN"),
+            kind => matches!(kind, Kind::Incident | Kind::Unknown),
+        };
+        self.needs_second_read = self.needs_second_read || self.events.iter().any(is_wanted);
+        self.events.clear();
+    }
+
+    fn identify(&mut self, event: &Event) -> Option<()> {
+        let mut input = Input(&event.body);
+        match event.code {
+            162 => {
+                let (sequence, domain) = (input.le(8)?, input.le(4)? as u32);
+                self.gtid = Some(Gtid::MariaDb { domain, server: event.server_id, sequence });
+                self.is_explicit = input.byte()? & MARIADB_STANDALONE == 0;
+            }
+            33 => {
+                let (_flags, uuid) = (input.byte()?, input.take(16)?.try_into().ok()?);
+                self.gtid = Some(Gtid::MySql((uuid, String::new()), input.le(8)?));
+                // The highest bit says that the time of the original commit follows.
+                let time = input.take(17).and_then(|_| input.le(7));
+                self.time_us = time.filter(|time| time >> 55 == 0).or_else(|| input.le(7)).map(|time| time as i64);
+            }
+            // A tagged GTID has a header of three numbers, and then each field after its id.
+            42 => {
+                let mut uuid = [0; 16];
+                varint(&mut input, 5)?;
+                for byte in &mut uuid {
+                    *byte = varint(&mut input, 0)? as u8;
+                }
+                let (number, length) = (varint(&mut input, 1)? >> 1, varint(&mut input, 1)?);
+                self.gtid = Some(Gtid::MySql((uuid, text(input.take(length as usize)?)), number));
+                self.time_us = Some(varint(&mut input, 5)? as i64);
+            }
+            _ => {}
+        }
+        self.time_us = self.time_us.filter(|time| *time > 0);
+        Some(())
+    }
+
+    /// Notes what an event does to the transaction, and returns whether it ends it.
+    fn follow(&mut self, event: &Event) -> Option<bool> {
+        let query = match event.kind {
+            Kind::Query => Query::parse(event)?,
+            Kind::XaPrepare => {
+                self.ending = if *event.body.first()? == 0 { Ending::XaPrepare } else { Ending::Commit };
+                return Some(true);
+            }
+            Kind::Incident | Kind::Unknown => return Some(!self.is_explicit),
+            kind => return Some(kind == Kind::Xid),
+        };
+        // The server writes these statements itself, always in the same form.
+        let (sql, savepoint) = (&query.sql[..], |name| Some(tokens(&text(name)).next()?.0.to_lowercase()));
+        if sql == b"BEGIN" || sql.starts_with(b"XA START") {
+            (self.is_explicit, self.thread) = (true, Some(query.thread));
+        } else if sql == b"COMMIT" || sql == b"ROLLBACK" {
+            self.ending = if sql == b"COMMIT" { Ending::Commit } else { Ending::Rollback };
+            return Some(true);
+        } else if let Some(name) = sql.strip_prefix(b"SAVEPOINT ") {
+            if self.savepoints.len() >= MAX_SAVEPOINTS {
+                self.savepoints.retain(|_, index| *index + MAX_SAVEPOINTS / 2 > self.count);
+            }
+            self.savepoints.insert(savepoint(name)?, self.count);
+        } else if let Some(name) = sql.strip_prefix(b"ROLLBACK TO ") {
+            let start = *self.savepoints.get(&savepoint(name)?).filter(|_| self.undone.len() < MAX_SAVEPOINTS)?;
+            self.undone.truncate(self.undone.partition_point(|range| range.start < start));
+            self.undone.push(start..self.count);
+        } else if let Some(rest) = sql.strip_prefix(b"XA ").map(text) {
+            let (verb, xid) = rest.split_once(' ')?;
+            self.xid = xid.to_lowercase();
+            self.ending = match verb {
+                "COMMIT" if self.is_explicit => Ending::Commit,
+                "COMMIT" => Ending::XaCommit,
+                "ROLLBACK" => Ending::XaRollback,
+                _ => return Some(false),
+            };
+            return Some(true);
+        }
+        Some(!self.is_explicit)
+    }
+
+    pub(super) fn is_undone(&self, index: usize) -> bool {
+        let range = self.undone.get(self.undone.partition_point(|range| range.end <= index));
+        self.ending == Ending::Rollback || range.is_some_and(|range| range.start <= index)
+    }
+
+    pub(super) async fn replay(&mut self, server: &Server) -> Result<Replay> {
+        if !self.needs_second_read {
+            return Ok(Replay::Kept(std::mem::take(&mut self.events).into_iter()));
+        }
+        let binlog = Box::pin(Binlog::open(server, 0, &self.begin, None)).await?;
+        if binlog.position != self.begin {
+            return Err(Error::failed(format!("the binlog at {} has changed while it was read", self.begin)));
+        }
+        Ok(Replay::Read(Box::new(binlog), self.count))
+    }
+}
+
+/// The variable-length integer after `skipped` others. The low one bits of its first byte count the further bytes.
+fn varint(input: &mut Input<'_>, skipped: usize) -> Option<u64> {
+    (0..=skipped).try_fold(0, |_, _| match input.0.first()?.trailing_ones() as usize + 1 {
+        9 => input.byte().and_then(|_| input.le(8)),
+        width => Some(input.le(width)? >> width),
+    })
+}
+
+/// The events of a transaction that has been read to its end.
+pub(super) enum Replay {
+    Kept(std::vec::IntoIter<Event>),
+    /// With the number of events that are left.
+    Read(Box<Binlog>, usize),
+}
+
+impl Replay {
+    pub(super) async fn next(&mut self) -> Result<Option<Event>> {
+        match self {
+            Replay::Kept(events) => Ok(events.next()),
+            Replay::Read(_, 0) => Ok(None),
+            Replay::Read(binlog, left) => loop {
+                let event = binlog.next().await?;
+                if !matches!(event.kind, Kind::Heartbeat | Kind::Marker) {
+                    *left -= 1;
+                    return Ok(Some(event));
+                }
+            },
+        }
+    }
+}
+
+/// The XA transactions that wait for their commit. This is only a cache, so offsets need not contain them.
+#[derive(Default)]
+pub(super) struct Prepared(HashMap<String, Transaction>);
+
+impl Prepared {
+    pub(super) fn note(&mut self, mut transaction: Transaction, server: &Server) {
+        self.0.remove(&transaction.xid);
+        if transaction.ending == Ending::XaPrepare && self.0.len() < MAX_PREPARED {
+            if self.0.values().map(|it| it.bytes).sum::<usize>() + transaction.bytes > MAX_KEPT_BYTES {
+                transaction.discard(server);
+                transaction.events.shrink_to_fit();
+            }
+            // A slice would keep its whole read buffer.
+            transaction.events.iter_mut().for_each(|event| event.body = Bytes::copy_from_slice(&event.body));
+            self.0.insert(transaction.xid.clone(), Transaction { savepoints: HashMap::new(), ..transaction });
+        }
+    }
+
+    /// The transaction that an XA COMMIT commits. It searches the earlier binlog for one that it has not seen.
+    pub(super) async fn take(&mut self, commit: &Transaction, server: &Server) -> Result<Option<Transaction>> {
+        if let Some(prepared) = self.0.remove(&commit.xid) {
+            return Ok(Some(prepared));
+        }
+        for end in server.files().await?.into_iter().rev().filter(|end| end.order().0 <= commit.begin.order().0) {
+            let mut binlog = Binlog::open(server, 0, &Position::new(&end.file, FIRST_POSITION), None).await?;
+            let mut found = None;
+            while binlog.position.order() < end.order().min(commit.begin.order()) {
+                let read = Transaction::read(&mut binlog, server).await?;
+                found = read.filter(|it| it.xid == commit.xid && it.begin != commit.begin).or(found);
+            }
+            if found.is_some() {
+                return Ok(found.filter(|it| it.ending == Ending::XaPrepare));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,125 @@
+//! Opens a transaction that sees everything before a binlog position.
+//!
+//! A commit reaches the binlog before it becomes visible. A lock closes that gap. Without one, the position is at or
+//! before the view, so the stream can repeat changes that the snapshot already has, but it misses none.
+
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+
+use super::catalog::{Catalog, Name};
+use super::input::malformed;
+use super::offset::{Offset, Position};
+use super::server::Server;
+use super::wire::{Wire, code, if_available};
+
+const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
+/// The pauses while other sessions finish their statements.
+pub(super) const WAITS_MS: [u64; 7] = [0, 1, 4, 15, 60, 120, 200];
+const COMMITTING: &str = "SELECT thread_id, event_id FROM performance_schema.threads
+    LEFT JOIN performance_schema.events_statements_current USING (thread_id)
+    WHERE processlist_command NOT LIKE 'Binlog%'
+    AND (processlist_state REGEXP '(?i)commit|semi-sync' OR processlist_info REGEXP '(?i)^[^(]*xa +commit')";
+
+pub(super) struct View {
+    pub wire: Wire,
+    pub offset: Offset,
+    pub tables: Vec<Name>,
+    /// The connection that holds the lock of `snapshot.locking.mode=extended`.
+    _lock: Option<Wire>,
+}
+
+impl View {
+    pub(super) async fn open(server: &Server, catalog: &mut Catalog, may_lock: bool) -> Result<View> {
+        let (settings, mut wire) = (&server.settings, server.connect().await?);
+        let mode = if may_lock { settings.config.text("snapshot.locking.mode") } else { "none" };
+        // MariaDB reports the position of a view, which is exact except for XA commits.
+        let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
+        let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
+        let before = catalog.tables().await?;
+        let mut lock = if wants_lock { lock(server, &before).await? } else { None };
+        if wants_lock && lock.is_none() {
+            let message = "the snapshot started without a lock, so the stream may repeat some of its changes; it needs \
+                the privilege RELOAD or LOCK TABLES, and no long statement in progress";
+            settings.warn("snapshot", "no lock", message);
+        }
+        let mut offset = Offset::default();
+        if !server.is_mariadb {
+            let end = server.end(&mut wire).await?;
+            offset = server.offset_at(&mut wire, end).await?;
+            if lock.is_none() && !server.has_gtids && !commits_have_ended(server, &mut wire).await? {
+                return Err(Error::failed("the snapshot cannot start while a commit is waiting"));
+            }
+        }
+        let position = begin(server, &mut wire).await?;
+        if let Some(mut lock) = lock.take_if(|_| mode != "extended") {
+            lock.query("UNLOCK TABLES").await?;
+        }
+        if let Some(position) = position {
+            offset = server.offset_at(&mut wire, position).await?;
+        }
+        if settings.streams() {
+            offset.position.file_id = server.identify(&offset.position.file).await?;
+        }
+        let tables = catalog.tables().await?;
+        if may_lock && tables != before {
+            return Err(Error::failed("a table was created or dropped while the snapshot started"));
+        }
+        Ok(View { wire, offset, tables, _lock: lock })
+    }
+}
+
+/// Starts a read-only transaction. MariaDB also reports its position.
+pub(super) async fn begin(server: &Server, wire: &mut Wire) -> Result<Option<Position>> {
+    wire.query(BEGIN).await?;
+    if !server.is_mariadb {
+        return Ok(None);
+    }
+    match &wire.rows("SHOW STATUS WHERE variable_name IN ('binlog_snapshot_file', 'binlog_snapshot_position')").await?[..]
+    {
+        [[_, file], [_, pos]] => Ok(Some(Position::new(file, pos.parse().map_err(|_| malformed("a position"))?))),
+        _ => Err(malformed("a position")),
+    }
+}
+
+/// Blocks commits on a new connection, if the user may and the lock comes in time.
+async fn lock(server: &Server, tables: &[Name]) -> Result<Option<Wire>> {
+    let mut wire = server.connect().await?;
+    let seconds = server.settings.config.count("snapshot.lock.timeout.ms").div_ceil(1000);
+    wire.query(&format!("SET lock_wait_timeout = {}", seconds.max(1))).await?;
+    // A flush behind a long statement blocks that table until the statement ends, even after the flush has timed out.
+    let is_calm = rows_vanish(&mut wire, "SHOW OPEN TABLES WHERE in_use > 0").await?;
+    let list = Vec::from_iter(tables.iter().map(|name| name.sql() + " READ")).join(", ");
+    for sql in
+        ["FLUSH TABLES WITH READ LOCK".to_owned(), format!("LOCK TABLES {list}")].iter().skip(usize::from(!is_calm))
+    {
+        match if_available(wire.query(sql).await) {
+            Ok(Some(_)) => return Ok(Some(wire)),
+            Ok(None) => {}
+            Err(error) if matches!(code(&error), Some(1205 | 1213)) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// Waits a moment for MySQL's commits in progress. After that, a new view sees all that the binlog had before.
+pub(super) async fn commits_have_ended(server: &Server, wire: &mut Wire) -> Result<bool> {
+    let has_ended = if_available(rows_vanish(wire, COMMITTING).await)?;
+    has_ended.filter(|_| server.variable("performance_schema") == "ON").ok_or_else(|| {
+        Error::fatal("a snapshot without a lock needs gtid_mode = ON, or performance_schema = ON and SELECT on it")
+    })
+}
+
+/// Whether each row of a query is missing from one of its next results.
+async fn rows_vanish(wire: &mut Wire, sql: &str) -> Result<bool> {
+    let mut left = wire.rows::<2>(sql).await?;
+    for wait in WAITS_MS {
+        if !left.is_empty() {
+            tokio::time::sleep(Duration::from_millis(wait)).await;
+            let now = wire.rows(sql).await?;
+            left.retain(|row| now.contains(row));
+        }
+    }
+    Ok(left.is_empty())
+}
