@@ -1,0 +1,197 @@
+//! Reads and writes values as JSON, without changing a number.
+
+use std::sync::Arc;
+
+use data::decimal::keeps_digits;
+use data::json::{MAX_DEPTH, Scanner, Syntax, write_utf8_string};
+use foldhash::HashMap;
+use pyo3::exceptions::PyValueError;
+use pyo3::intern;
+use pyo3::prelude::*;
+use vltava_streams::BoxError;
+
+use crate::convert::{helper, too_deep};
+use crate::value::{Name, Value, field};
+
+/// Objects with at most this many members are checked for duplicate names without a hash table.
+const SMALL_OBJECT: usize = 24;
+
+impl Value {
+    pub fn from_json(bytes: bytes::Bytes) -> Result<Value, BoxError> {
+        let mut value = Value::Null;
+        value.read_json(&bytes).map(|()| value)
+    }
+
+    pub fn write_json(&self, out: &mut Vec<u8>) -> Result<(), BoxError> {
+        Writer::default().write(self, out, 0)
+    }
+
+    /// Parses into the previous value. If both have the same fields, this allocates nothing.
+    pub fn read_json(&mut self, bytes: &[u8]) -> Result<(), BoxError> {
+        let text = str::from_utf8(bytes)?;
+        let mut scanner = Scanner::new(text.strip_prefix('\u{feff}').unwrap_or(text), Syntax::Strict, MAX_DEPTH);
+        read(&mut scanner, self).and_then(|()| scanner.finish()).inspect_err(|_| *self = Value::Null)?;
+        if self.is_null() {
+            *self = Value::Verbatim(Arc::new("null".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn read(scanner: &mut Scanner<'_>, target: &mut Value) -> data::Result<()> {
+    *target = match scanner.peek() {
+        Some(b'"') => return scanner.string().map(|text| target.set_text(&text)),
+        Some(b'{') => {
+            let mut fields = if let Value::Map(fields) = std::mem::take(target) { fields } else { Arc::default() };
+            read_fields(scanner, Arc::make_mut(&mut fields))?;
+            Value::Map(fields)
+        }
+        Some(b'[') => {
+            let mut items = if let Value::List(items) = std::mem::take(target) { items } else { Arc::default() };
+            read_items(scanner, Arc::make_mut(&mut items))?;
+            Value::List(items)
+        }
+        Some(b't') => scanner.word("true").map(|()| Value::Bool(true))?,
+        Some(b'f') => scanner.word("false").map(|()| Value::Bool(false))?,
+        Some(b'n') => scanner.word("null").map(|()| Value::Null)?,
+        _ => {
+            let (text, is_integer) = scanner.number()?;
+            let number = match is_integer {
+                true => text.parse().ok().map(Value::Int),
+                false => text.parse::<f64>().ok().filter(|float| keeps_digits(text, *float)).map(Value::Float),
+            };
+            number.unwrap_or_else(|| Value::Verbatim(Arc::new(text.to_owned())))
+        }
+    };
+    Ok(())
+}
+
+fn read_items(scanner: &mut Scanner<'_>, items: &mut Vec<Value>) -> data::Result<()> {
+    let (mut count, mut more) = (0, scanner.open(b']')?);
+    while more {
+        if count == items.len() {
+            items.push(Value::Null);
+        }
+        read(scanner, &mut items[count])?;
+        (count, more) = (count + 1, scanner.more(b']')?);
+    }
+    items.truncate(count);
+    Ok(())
+}
+
+fn read_fields(scanner: &mut Scanner<'_>, fields: &mut Vec<(Name, Value)>) -> data::Result<()> {
+    let (mut count, mut may_repeat, mut more) = (0, false, scanner.open(b'}')?);
+    while more {
+        let name = scanner.name()?;
+        if fields.get(count).is_none_or(|(previous, _)| previous.as_str() != name) {
+            fields.truncate(count);
+            may_repeat |= count > SMALL_OBJECT || field(fields, &name).is_some();
+            fields.push((Name::new(&name), Value::Null));
+        }
+        read(scanner, &mut fields[count].1)?;
+        (count, more) = (count + 1, scanner.more(b'}')?);
+    }
+    fields.truncate(count);
+    if may_repeat {
+        *fields = without_duplicates(fields);
+    }
+    Ok(())
+}
+
+/// Keeps each name at its first position with its last value, as Python's `json` does.
+fn without_duplicates(fields: &[(Name, Value)]) -> Vec<(Name, Value)> {
+    let mut last: HashMap<_, _> = fields.iter().map(|(name, value)| (name.as_str(), value)).collect();
+    fields.iter().filter_map(|(name, _)| Some((name.clone(), last.remove(name.as_str())?.clone()))).collect()
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Writer {
+    /// Rejects what would be read back as another type, such as a tuple or a dataclass.
+    pub keeps_types: bool,
+    /// Gives equal keys equal bytes.
+    pub sorts_fields: bool,
+}
+
+impl Writer {
+    pub fn write(self, value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), BoxError> {
+        match value {
+            Value::Null => out.extend_from_slice(b"null"),
+            Value::Bool(flag) => out.extend_from_slice(if *flag { b"true" } else { b"false" }),
+            Value::Int(int) => out.extend_from_slice(itoa::Buffer::new().format(*int).as_bytes()),
+            Value::Float(float) if float.is_finite() => serde_json::to_writer(out, float)?,
+            Value::Float(float) => return Err(not_finite(float)),
+            Value::Text(text) => write_utf8_string(out, text),
+            Value::Verbatim(text) => out.extend_from_slice(text.as_bytes()),
+            _ if depth >= MAX_DEPTH => return Err(too_deep().into()),
+            Value::Tuple(_) if self.keeps_types => return Err(changes_type(value)),
+            Value::List(items) | Value::Tuple(items) => {
+                out.push(b'[');
+                for (index, item) in items.iter().enumerate() {
+                    out.extend((index > 0).then_some(b','));
+                    self.write(item, out, depth + 1)?;
+                }
+                out.push(b']');
+            }
+            Value::Map(fields) if self.sorts_fields => {
+                let mut sorted = fields.to_vec();
+                sorted.sort_by(|a, b| a.0.as_str().cmp(b.0.as_str()));
+                self.write_fields(&sorted, out, depth)?;
+            }
+            Value::Map(fields) => self.write_fields(fields, out, depth)?,
+            _ => self.write(&Python::attach(|py| self.replacement(py, value))?, out, depth + 1)?,
+        }
+        Ok(())
+    }
+
+    fn write_fields(self, fields: &[(Name, Value)], out: &mut Vec<u8>, depth: usize) -> Result<(), BoxError> {
+        out.push(b'{');
+        for (index, (name, value)) in fields.iter().enumerate() {
+            if index > 0 {
+                out.push(b',');
+            }
+            write_utf8_string(out, name.as_str());
+            out.push(b':');
+            self.write(value, out, depth + 1)?;
+        }
+        out.push(b'}');
+        Ok(())
+    }
+
+    /// Returns what is written in place of a type that JSON lacks.
+    fn replacement(self, py: Python<'_>, value: &Value) -> Result<Value, BoxError> {
+        let object = value.to_python(py)?;
+        if object.is_exact_instance(&helper(intern!(py, "Decimal"))?) {
+            let (text, mut read) = (object.to_string(), Value::Null);
+            read.read_json(text.as_bytes()).map_err(|_| not_finite(&text))?;
+            if !self.keeps_types || (matches!(read, Value::Verbatim(_)) && text.contains(['.', 'E', 'e'])) {
+                return Ok(Value::Verbatim(Arc::new(text)));
+            }
+        }
+        if self.keeps_types {
+            return Err(changes_type(value));
+        }
+        Ok(Value::from_python(&helper(intern!(py, "to_json"))?.call1((object,))?)?)
+    }
+}
+
+/// Whether JSON certainly returns the value unchanged.
+pub fn is_plain(value: &Value, depth: usize) -> bool {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Int(_) | Value::Text(_) | Value::Verbatim(_) => true,
+        Value::Float(float) => float.is_finite(),
+        Value::List(items) => depth < MAX_DEPTH && items.iter().all(|item| is_plain(item, depth + 1)),
+        Value::Map(fields) => depth < MAX_DEPTH && fields.iter().all(|(_, value)| is_plain(value, depth + 1)),
+        _ => false,
+    }
+}
+
+fn not_finite(number: &dyn std::fmt::Display) -> BoxError {
+    PyValueError::new_err(format!("JSON has no number {number}; replace it, for example with None")).into()
+}
+
+fn changes_type(value: &Value) -> BoxError {
+    value.wrong_type(
+        "a type that JSON returns unchanged (dict with str keys, list, str, int, float, bool or None)",
+        "convert it, or pass its type or serde as key= or value=",
+    )
+}
