@@ -72,10 +72,6 @@ impl PyCodec {
         PyCodec::new(Functions { load, dump })
     }
 
-    fn convert(&self, load: Py<PyAny>, dump: Py<PyAny>) -> PyCodec {
-        PyCodec::new(Converted { inner: self.clone(), load, dump })
-    }
-
     /// Without a size, the windows are sessions.
     fn windowed(&self, size: Option<u64>) -> PyCodec {
         PyCodec(match size {
@@ -201,31 +197,5 @@ impl Codec<Value> for Functions {
     fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Value, CodecError> {
         Python::attach(|py| Value::from_python(&self.load.bind(py).call1((&*field.topic, field.is_key, bytes))?))
             .map_err(CodecError::invalid)
-    }
-}
-
-/// Another codec, with Python functions between its values and the user's.
-struct Converted {
-    inner: PyCodec,
-    load: Py<PyAny>,
-    dump: Py<PyAny>,
-}
-
-fn apply(function: &Py<PyAny>, value: &Value) -> Result<Value, CodecError> {
-    Python::attach(|py| Value::from_python(&function.bind(py).call1((value.to_python(py)?,))?))
-        .map_err(CodecError::invalid)
-}
-
-impl Codec<Value> for Converted {
-    fn encode(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        self.inner.encode(field, &apply(&self.dump, value)?, out)
-    }
-
-    fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Value, CodecError> {
-        apply(&self.load, &self.inner.decode(field, bytes)?)
-    }
-
-    fn prepare(&self, field: &Field) -> Option<Fetch> {
-        self.inner.prepare(field)
     }
 }

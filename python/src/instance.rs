@@ -29,13 +29,13 @@ impl PyInstance {
     fn new(
         topology: &PyTopology,
         properties: Vec<(String, String)>,
-        on_error: Option<Py<PyAny>>,
+        on_error: Py<PyAny>,
         holds_gil: bool,
         check: &Bound<'_, PyAny>,
     ) -> PyResult<PyInstance> {
         let (config, _) =
             StreamsConfig::from_properties(properties).map_err(|error| PyValueError::new_err(error.to_string()))?;
-        let config = on_error.map(handler).into_iter().fold(config, StreamsConfig::error_handler);
+        let config = config.error_handler(handler(on_error));
         let start = Streams::start(topology.0.clone(), config.host(Interpreter { holds_gil }));
         let streams = block_on(check.py(), start, || check.call0().map(drop))?.map_err(raise)?;
         Ok(PyInstance { streams, process: std::process::id() })
@@ -45,9 +45,14 @@ impl PyInstance {
         format!("{:?}", self.streams.state()).to_lowercase()
     }
 
-    /// Waits for a change of the state. Returns whether the instance had stopped, and raises the error that stopped it.
-    fn wait(&self, py: Python<'_>, timeout: u64) -> PyResult<bool> {
-        Ok(poll(py, pin!(self.streams.stopped()), ms(timeout)).transpose().map_err(raise)?.is_some())
+    /// Waits for a change of the state.
+    fn wait(&self, py: Python<'_>, timeout: u64) {
+        poll(py, pin!(self.streams.stopped()), ms(timeout));
+    }
+
+    /// Raises the error that has stopped the instance.
+    fn check(&self, py: Python<'_>) -> PyResult<()> {
+        poll(py, pin!(self.streams.stopped()), Duration::ZERO).unwrap_or(Ok(())).map_err(raise)
     }
 
     /// Only sends the signal.

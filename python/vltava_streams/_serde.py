@@ -1,0 +1,122 @@
+"""Serdes convert keys and values to and from bytes. Null never reaches one: it is `None`."""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, Generic, TypeAlias
+
+from . import _native
+from ._values import Duration, K, V, Windowed, millis
+
+
+class Serde(Generic[V]):
+    """Subclass it for your own format. Equal keys must have equal bytes."""
+
+    def encode(self, value: V) -> bytes:
+        raise NotImplementedError(f"{type(self).__name__} has no encode()")
+
+    def decode(self, data: bytes) -> V:
+        raise NotImplementedError(f"{type(self).__name__} has no decode()")
+
+    def bind(self, topic: str, is_key: bool) -> Serde[V]:
+        """Returns the serde for one topic, which may be a changelog or a repartition topic."""
+        return self
+
+    def _compile(self) -> _native.Codec:
+        bind = cache(self.bind)
+        return _native.Codec.python(
+            lambda topic, is_key, data: bind(topic, is_key).decode(data),
+            lambda topic, is_key, value: bind(topic, is_key).encode(value),
+        )
+
+    def _format(self) -> Format:
+        codec = self._compile()
+        return Format(codec, codec, None)
+
+
+SerdeLike: TypeAlias = Serde[V] | type[V]
+
+
+@dataclass(frozen=True)
+class Format:
+    """A compiled serde."""
+
+    output: _native.Codec
+    # For stores and repartition topics, which must return what they were given.
+    stored: _native.Codec
+    # Set for the formats that run without Python.
+    name: str | None
+
+    def windowed(self, size: int | None) -> Format:
+        return Format(self.output.windowed(size), self.stored.windowed(size), self.name and f"windowed {self.name}")
+
+
+def _builtin(name: str) -> Format:
+    return Format(_native.Codec.named(name), _native.Codec.named("stored-json" if name == "json" else name), name)
+
+
+JSON, TEXT, LONG = _builtin("json"), _builtin("str"), _builtin("int")
+
+
+class Json(Serde[Any]):
+    """JSON, the default for values. A number that a float would round is a `Decimal`, and NaN is rejected."""
+
+    def encode(self, value: Any) -> bytes:
+        return JSON.output.dump("", False, value) or b"null"
+
+    def decode(self, data: bytes) -> Any:
+        return JSON.output.load("", False, data)
+
+    def _format(self) -> Format:
+        return JSON if type(self) is Json else super()._format()
+
+
+class Pickle(Serde[Any]):
+    """Python's pickle, for values only. Anyone who can write the topic can run code in the application."""
+
+    def encode(self, value: Any) -> bytes:
+        return pickle.dumps(value, protocol=5)
+
+    def decode(self, data: bytes) -> Any:
+        return pickle.loads(data)
+
+    def bind(self, topic: str, is_key: bool) -> Serde[Any]:
+        if is_key:
+            raise TypeError("pickle can give equal keys different bytes; use key=Json()")
+        return self
+
+
+class TimeWindowed(Serde[Windowed[K]]):
+    """Kafka Streams' format for the keys of tumbling, hopping and sliding windows."""
+
+    def __init__(self, inner: SerdeLike[K], size: Duration) -> None:
+        self._compiled = resolve(inner).windowed(millis(size))
+
+    def _format(self) -> Format:
+        return self._compiled
+
+
+class SessionWindowed(Serde[Windowed[K]]):
+    """Kafka Streams' format for the keys of sessions."""
+
+    def __init__(self, inner: SerdeLike[K]) -> None:
+        self._compiled = resolve(inner).windowed(None)
+
+    def _format(self) -> Format:
+        return self._compiled
+
+
+def resolve(serde: Any) -> Format:
+    if isinstance(serde, Serde):
+        return serde._format()
+    if serde in (str, bytes, int, float):
+        return _builtin(serde.__name__)
+    if serde in (dict, list):
+        return JSON
+    if Serde in getattr(serde, "__mro__", ()):
+        raise TypeError(f"pass an instance of the serde: {serde.__name__}(...)")
+    from ._models import serde_for
+
+    return serde_for(serde)._format()

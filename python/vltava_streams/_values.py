@@ -1,0 +1,136 @@
+"""Records and windowed keys, and the conversions that the native module leaves to Python."""
+
+from __future__ import annotations
+
+import copy
+import enum
+import json
+import operator
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, is_dataclass
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final, Generic
+from uuid import UUID
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    K = TypeVar("K", default=Any)
+    V = TypeVar("V", default=Any)
+    R = TypeVar("R", default=Any)
+    W = TypeVar("W", default=Any)
+    TextKey = TypeVar("TextKey", default=str)
+else:
+    from typing import TypeVar
+
+    K, V, R, W, TextKey = map(TypeVar, ["K", "V", "R", "W", "TextKey"])
+
+Duration = timedelta | float
+Timestamp = int | datetime
+Headers = Mapping[str, bytes | None] | Iterable[tuple[str, bytes | None]]
+
+MAX_TIME = 2**63 - 1
+_EPOCH = datetime.fromtimestamp(0, timezone(timedelta()))
+_MILLISECOND = timedelta(milliseconds=1)
+IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, time, timedelta})
+
+
+class Delete(enum.Enum):
+    """An aggregator returns `DELETE` to delete its row."""
+
+    DELETE = enum.auto()
+
+
+DELETE: Final = Delete.DELETE
+
+
+@dataclass(frozen=True, order=True)
+class Windowed(Generic[K]):
+    """A key with its window, in milliseconds. `end` is inclusive only for sliding windows and sessions."""
+
+    key: K
+    start: int
+    end: int
+
+
+@dataclass
+class Record(Generic[K, V]):
+    """A decoded record. Null is `None`."""
+
+    key: K
+    value: V
+    timestamp: int
+    headers: list[tuple[str, bytes | None]] = field(default_factory=list)
+    topic: str | None = field(default=None, compare=False)
+    partition: int = field(default=0, compare=False)
+    offset: int = field(default=-1, compare=False)
+
+
+def millis(duration: Duration) -> int:
+    if not isinstance(duration, timedelta | int | float):
+        raise TypeError(f"a duration is a timedelta or a number of seconds, not {duration!r}")
+    whole, rest = divmod(duration if isinstance(duration, timedelta) else timedelta(seconds=duration), _MILLISECOND)
+    if whole < 0 or rest:
+        raise ValueError(f"a duration must be whole milliseconds and not negative, unlike {duration!r}")
+    return whole
+
+
+def optional_millis(duration: Duration | None) -> int | None:
+    return None if duration is None else millis(duration)
+
+
+def to_timestamp(value: Any) -> int:
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        return (value - _EPOCH) // _MILLISECOND
+    if isinstance(value, bool) or not hasattr(value, "__index__"):
+        raise TypeError(f"a timestamp is an int of milliseconds or a datetime with a time zone, not {value!r}")
+    return operator.index(value)
+
+
+def header_list(headers: Headers) -> list[tuple[str, bytes | None]]:
+    return list(headers.items() if isinstance(headers, Mapping) else headers)
+
+
+def parse_exact(text: str) -> object:
+    return json.loads(text, parse_float=Decimal)
+
+
+def isolate(value: Any) -> object:
+    """A copy that a function may change."""
+    cls = type(value)
+    if cls in IMMUTABLE or cls is object or isinstance(value, enum.Enum):
+        return value
+    # Flat models are common, and `deepcopy` is slow.
+    if cls.__base__ is object and is_dataclass(cls) and not hasattr(cls, "__slots__"):
+        if IMMUTABLE.issuperset(map(type, vars(value).values())):
+            twin = object.__new__(cls)
+            vars(twin).update(vars(value))
+            return twin
+    try:
+        return copy.deepcopy(value)
+    except TypeError as error:
+        raise TypeError(f"a key or value must support copy.deepcopy, unlike {cls.__name__}: {error}") from error
+
+
+def to_json(value: object) -> object:
+    """What an output topic gets for a type that JSON lacks."""
+    if isinstance(value, Windowed):
+        return {"key": value.key, "start": value.start, "end": value.end}
+    if isinstance(value, enum.Enum) and value is not DELETE:
+        return value.value
+    if isinstance(value, Mapping):
+        if not all(isinstance(name, str) for name in value):
+            raise TypeError("the keys of a dict must be str in JSON; convert them")
+        return {str.__str__(name): item for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return list(value)
+    for base, convert in _BASES:
+        if isinstance(value, base):
+            return convert(value)
+    from ._models import to_plain
+
+    return to_plain(value)
+
+
+_BASES: list[tuple[type, Any]] = [(str, str.__str__), (int, int.__int__), (float, float.__float__)]

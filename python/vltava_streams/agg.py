@@ -1,0 +1,77 @@
+"""Named aggregations for `agg()`, which run in Rust.
+
+Each takes a field's name or an expression, or nothing for the whole value. `None` is ignored. `first`, `last` and
+`collect` follow the order of arrival.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ._expr import Expr, col, lit, when
+
+__all__ = ["Aggregation", "collect", "count", "first", "last", "max", "mean", "min", "sum"]
+
+_Step = Callable[[Expr, Expr], Expr]
+
+
+@dataclass(frozen=True, eq=False)
+class Aggregation:
+    """One field of an aggregate."""
+
+    _of: str | Expr | None
+    _initial: object
+    _add: _Step
+    # Combines the states of two sessions. The default is `_add`.
+    _merge: _Step | None = None
+    _subtract: _Step | None = None
+    _finish: Callable[[Expr], Expr] | None = None
+
+    def _apply(self, step: _Step, state: Expr) -> Expr:
+        value = col() if self._of is None else self._of if isinstance(self._of, Expr) else col(self._of)
+        return when(value._is_none(), state, step(state, value))
+
+    def _combine(self, state: Expr, other: Expr) -> Expr:
+        return when(other._is_none(), state, (self._merge or self._add)(state, other))
+
+
+def count(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, 0, lambda n, _: n + 1, lambda n, other: n + other, lambda n, _: n - 1)
+
+
+def sum(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, 0, lambda total, value: total + value, _subtract=lambda total, value: total - value)
+
+
+def mean(of: str | Expr | None = None) -> Aggregation:
+    """The changelog holds the sum and the count."""
+    return Aggregation(
+        of,
+        [0, 0],
+        lambda state, value: lit([state[0] + value, state[1] + 1]),
+        lambda state, other: lit([state[0] + other[0], state[1] + other[1]]),
+        lambda state, value: lit([state[0] - value, state[1] - 1]),
+        lambda state: when(state[1], state[0] / state[1], None),
+    )
+
+
+def min(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, None, lambda least, value: when(least._is_none() | (value < least), value, least))
+
+
+def max(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, None, lambda most, value: when(most._is_none() | (value > most), value, most))
+
+
+def first(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, None, lambda kept, value: when(kept._is_none(), value, kept))
+
+
+def last(of: str | Expr | None = None) -> Aggregation:
+    return Aggregation(of, None, lambda _, value: value)
+
+
+def collect(of: str | Expr | None = None) -> Aggregation:
+    """A list of the values. It must fit into one record of the changelog."""
+    return Aggregation(of, [], lambda items, value: items + [value], lambda items, other: items + other)
