@@ -1,0 +1,135 @@
+"""The life cycle of an application, with a broker."""
+
+import asyncio
+import logging
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import contextmanager
+
+import pytest
+
+import vltava_streams as vs
+
+
+@pytest.fixture
+def new_app(kafka_broker, tmp_path):
+    for topic in ("in", "out"):
+        kafka_broker.create_topic(topic)
+    for value in "123":
+        kafka_broker.produce("in", value, "a")
+    return lambda **options: vs.App("app", kafka_broker.bootstrap_servers, state_dir=tmp_path, **options)
+
+
+def test_failed_function_commits_nothing_twice(new_app, caplog):
+    caplog.set_level(logging.INFO)
+    app, errors = new_app(exactly_once=True), [KeyError("once")]
+
+    def add(values, value):
+        values.append(value)
+        if value == 3 and errors:
+            raise errors.pop()
+        return values
+
+    app.stream("in").group_by_key().aggregate("rows", list, add)
+    with pytest.raises(KeyError, match="once") as raised:
+        app.run()
+    assert (vs.position(raised.value), app.state) == (("in", 0, 2), "failed")
+    with app:
+        app.wait_until_running()
+        while 3 not in app.store("rows").get("a", []):
+            time.sleep(0.01)
+        assert app.store("rows")["a"] == [1, 2, 3]
+        assert app.locate_key("rows", "a").is_local
+    assert app.metrics().processed > 0
+    assert "the task is running" in caplog.text
+
+
+def test_async_with_uses_the_callers_loop_until_the_last_commit(new_app, kafka_broker):
+    async def main():
+        app, called, loop = new_app(exactly_once=True), asyncio.Event(), asyncio.get_running_loop()
+
+        async def slow(value):
+            if value == 3:
+                called.set()
+            await asyncio.sleep(0.05)
+            return asyncio.get_running_loop() is loop
+
+        app.stream("in").map_values(slow).to("out")
+        async with app:
+            await app.running()
+            await called.wait()
+
+    asyncio.run(main())
+    assert [record.value for record in kafka_broker.consume("out", 3)] == [b"true"] * 3
+
+
+def test_operator_overflows_the_output_and_closes_the_application(new_app, kafka_broker):
+    app, local = new_app(), threading.local()
+
+    def expand(value):
+        local.calls = getattr(local, "calls", 0) + 1
+        if value == 3:
+            app.close()
+        return [bytes(100_000)] * 50 if local.calls == 3 else []
+
+    app.stream("in").flat_map_values(expand).to("out", value=bytes)
+    app.run()
+    assert len(kafka_broker.consume("out")) == 50
+
+
+def test_start_reports_a_missing_topic(new_app):
+    app = new_app()
+    app.stream("missing").to("out")
+    with pytest.raises(vs.StreamsError, match="missing do not exist"):
+        app.start()
+
+
+@pytest.fixture
+def script(new_app, kafka_broker, tmp_path):
+    @contextmanager
+    def start(*lines):
+        header = [
+            "import os, sys, threading, vltava_streams as vs",
+            "app = vs.App('app', sys.argv[1], state_dir=sys.argv[2], config={'commit.interval.ms': 600_000})",
+            "stream, seen = app.stream('in'), threading.Event()",
+            "stream.group_by_key().count('rows').to('out')",
+            "last = stream.filter(vs.col() == 4).peek(lambda _: print('seen', flush=True) or seen.set())",
+        ]
+        command = [sys.executable, "-c", "\n".join([*header, *lines]), kafka_broker.bootstrap_servers, tmp_path]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                # After the first commit, only closing commits again.
+                kafka_broker.consume("out", 1, timeout=120)
+                kafka_broker.produce("in", "4", "a")
+                assert process.stdout.readline() == "seen\n"
+                yield process
+            finally:
+                process.kill()
+
+    return start
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_commits_and_returns(script, kafka_broker, number):
+    with script("app.run()") as process:
+        process.send_signal(number)
+        assert process.wait() == 0
+    assert kafka_broker.consume("out")[-1].value == b"4"
+
+
+def test_second_signal_ends_a_stuck_function(script):
+    with script("def spin(_):\n while True: pass", "last.for_each(spin)", "app.run()") as process:
+        process.send_signal(signal.SIGINT)
+        process.send_signal(signal.SIGTERM)
+        assert process.wait() == -signal.SIGINT
+
+
+def test_fork_gets_an_error_and_exit_commits(script, kafka_broker):
+    child = "try: app.store('rows').get('a')\nexcept vs.StreamsError as error: print(error)"
+    with script("app.start()", "seen.wait()", "if os.fork(): sys.exit(os.wait()[1] != 0)", child) as process:
+        assert "cannot be used after fork" in process.stdout.read()
+        assert process.wait() == 0
+    assert kafka_broker.consume("out")[-1].value == b"4"
