@@ -96,7 +96,7 @@ def parse_exact(text: str) -> object:
     return json.loads(text, parse_float=Decimal)
 
 
-def isolate(value: Any) -> object:
+def isolate(value: Any) -> Any:
     """A copy that a function may change."""
     cls = type(value)
     if cls in IMMUTABLE or cls is object or isinstance(value, enum.Enum):

@@ -88,7 +88,7 @@ impl Globals {
         self.consumer.assign(self.ends.keys().cloned())?;
         for partition in partitions {
             let options = TaskConfig {
-                host: instance.config.host.clone(),
+                host: config.host.clone(),
                 error_handler: config.error_handler.clone(),
                 limits: Some(self.instance.limits.clone()),
                 ..TaskConfig::default()
