@@ -26,7 +26,7 @@ from applications import WINDOW_MS
 
 KEYS = 1000
 # Records are 1 ms apart, so a window has 10,000. The faster library gets more, so that its CPU time can be measured.
-WINDOWS_PER_ROUND = {"vltava": 40, "quix": 5, "faust": 2}
+WINDOWS_PER_ROUND = {"vltava": 40, "quix": 5, "faust": 1}
 TIMEOUT_SECONDS = 120
 ORDER = b'{"id":%d,"customer":"customer-%d","status":"%s","cents":%d,"quantity":3,"currency":"EUR","channel":"web"}'
 ROWS = [
@@ -101,7 +101,7 @@ class Run:
         self.process.kill()
         self.process.wait()
         self.consumer.close()
-        admin = AdminClient({"bootstrap.servers": self.servers})
+        admin = AdminClient({"bootstrap.servers": self.servers, "log_level": 4})
         for deletion in admin.delete_topics([f"{self.name}-in", self.output.topic]).values():
             deletion.result()
 
