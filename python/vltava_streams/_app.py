@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from . import _native, _process
 from ._broker import properties
@@ -23,6 +23,9 @@ from ._state import GlobalTable, KeyValueStore, SessionStore, WindowStore
 from ._stream import Stream
 from ._table import Table
 from ._values import Duration, TextKey, Timestamp, V, millis
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 ErrorAction = Literal["fail", "skip"]
 
@@ -210,7 +213,7 @@ class App:
             action = self._on_error(error) if callable(self._on_error) else self._on_error
             if action not in ("fail", "skip"):
                 raise ValueError(f'on_error must return "fail" or "skip", not {action!r}')
-        except Exception:
+        except Exception:  # noqa: BLE001
             _process.logger.exception("on_error has failed; stopping the application")
             return False, None
         return action == "skip", self._dead_letter_topic
@@ -341,14 +344,14 @@ class App:
         else:
             self.close()
 
-    def __enter__(self) -> App:
+    def __enter__(self) -> Self:
         self.start()
         return self
 
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    async def __aenter__(self) -> App:
+    async def __aenter__(self) -> Self:
         """Starts the application. Its `async` functions run in the caller's event loop."""
         loop = asyncio.get_running_loop()
         self._prepare(loop)

@@ -43,7 +43,7 @@ class Coroutines:
                 value = await call()
                 if not result.done():
                     result.set_result(value)
-            except BaseException as error:
+            except BaseException as error:  # noqa: BLE001
                 fail(error)
 
         def expire() -> None:

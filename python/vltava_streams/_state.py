@@ -89,9 +89,9 @@ class Changes:
     def write(self) -> None:
         """Also writes the values that were changed in place. A value that cannot be encoded fails the whole call."""
         for (_, start, end), row in self.rows.items():
-            if row.is_assigned or row.read_as is not None:
-                if self._encode(row.value) != row.read_as or row.is_assigned:
-                    self.context.put(self.store._handle, row.key, start, end, row.value)
+            encoded = self._encode(row.value) if row.is_assigned or row.read_as is not None else None
+            if row.is_assigned or encoded != row.read_as:
+                self.context.put(self.store._handle, row.key, start, end, row.value)
 
 
 class State(MutableMapping[K, V]):

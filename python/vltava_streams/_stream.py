@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import astuple, dataclass, replace
-from typing import Any, Generic
+from typing import Any, Generic, overload
 
 from . import _native
 from ._errors import TopologyError
 from ._expr import Expr, col, lit, when
 from ._expr import key as key_of
-from ._graph import Binary, Function, Graph, StoreName, check_same_keys, is_async
+from ._graph import Binary, Function, Graph, StoreName, WithKey, check_same_keys, is_async
 from ._grouped import GroupedStream
 from ._processor import Context, Processor, runner_factory
 from ._serde import JSON, TEXT, Format, SerdeLike
@@ -94,11 +94,15 @@ class Stream(Generic[K, V]):
     def non_null_values(self: Stream[K, R | None]) -> Stream[K, R]:
         return self._then(self.filter_not(col().is_null())._open)
 
-    def map_values(self, function: Function[V, R]) -> Stream[K, R]:
+    @overload
+    def map_values(self, function: Callable[[V], Awaitable[R]]) -> Stream[K, R]: ...
+    @overload
+    def map_values(self, function: Function[V, R]) -> Stream[K, R]: ...
+    def map_values(self, function: object) -> Stream[K, Any]:
         stream, _, result = self._evaluate("map-values", function)
         return self._then(stream.select("map-values", _KEY, result), new_values=True)
 
-    def map_values_async(self, concurrency: int, function: Function[V, R]) -> Stream[K, R]:
+    def map_values_async(self, concurrency: int, function: Callable[[V], Awaitable[R]] | WithKey[R]) -> Stream[K, R]:
         """Awaits up to `concurrency` calls at once for each task. Results keep the order of their records."""
         stream, _, result = self._evaluate("map-values", function, concurrency=concurrency)
         return self._then(stream.select("", _KEY, result), new_values=True)

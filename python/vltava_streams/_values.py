@@ -102,11 +102,16 @@ def isolate(value: Any) -> Any:
     if cls in IMMUTABLE or cls is object or isinstance(value, enum.Enum):
         return value
     # Flat models are common, and `deepcopy` is slow.
-    if cls.__base__ is object and is_dataclass(cls) and not hasattr(cls, "__slots__"):
-        if IMMUTABLE.issuperset(map(type, vars(value).values())):
-            twin = object.__new__(cls)
-            vars(twin).update(vars(value))
-            return twin
+    is_simple = cls.__base__ is object and is_dataclass(cls) and not hasattr(cls, "__slots__")
+    if is_simple and IMMUTABLE.issuperset(map(type, vars(value).values())):
+        twin = object.__new__(cls)
+        vars(twin).update(vars(value))
+        return twin
+    is_pydantic = getattr(value, "__pydantic_private__", True) is None and not value.__pydantic_extra__
+    if is_pydantic and IMMUTABLE.issuperset(map(type, vars(value).values())):
+        return copy.copy(value)
+    if (names := getattr(cls, "__struct_fields__", ())) and all(type(getattr(value, it)) in IMMUTABLE for it in names):
+        return copy.copy(value)
     try:
         return copy.deepcopy(value)
     except TypeError as error:

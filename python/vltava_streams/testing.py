@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import _native, _process
 from ._app import App
@@ -12,6 +12,9 @@ from ._errors import StreamsError
 from ._query import Store
 from ._serde import SerdeLike, resolve
 from ._values import Duration, Headers, Record, Timestamp, header_list, millis, to_timestamp
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 __all__ = ["RecordCounts", "TestDriver"]
 
@@ -135,7 +138,7 @@ class TestDriver:
     def close(self) -> None:
         self._driver = None
 
-    def __enter__(self) -> TestDriver:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:
