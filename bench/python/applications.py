@@ -1,4 +1,4 @@
-"""The two applications of the benchmark in each library. All run at-least-once, with the default stores.
+"""The two applications of the benchmark in each library. All have their default settings, so at-least-once.
 
     applications.py LIBRARY WORKLOAD SERVERS NAME
 
@@ -70,8 +70,7 @@ def run_faust(workload: str, servers: str, name: str) -> None:
     import faust
 
     sys.argv[1:] = ["worker", "--without-web"]
-    # Without a linger, Faust sends very small batches.
-    app = faust.App(name, broker=f"kafka://{servers}", topic_partitions=1, producer_linger=0.1)
+    app = faust.App(name, broker=f"kafka://{servers}", topic_partitions=1)
     source, sink = (app.topic(f"{name}-{end}", key_type=str) for end in ("in", "out"))
 
     async def invoices(orders: Any) -> None:

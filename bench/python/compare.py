@@ -51,7 +51,7 @@ class Run:
         for end in ("in", "out"):
             broker.create_topic(f"{self.name}-{end}")
         self.output = TopicPartition(f"{self.name}-out", 0, 0)
-        command = [sys.executable, applications.__file__, library, workload, self.servers, self.name]
+        command = [sys.executable, "-Wignore", applications.__file__, library, workload, self.servers, self.name]
         self.process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL)
         self.producer = Producer({"bootstrap.servers": self.servers, "queue.buffering.max.messages": 0})
         self.consumer = Consumer({"bootstrap.servers": self.servers, "group.id": "bench", "fetch.wait.max.ms": 10,
@@ -91,7 +91,8 @@ class Run:
 
     def read(self, count: int) -> list[tuple[int, int]]:
         self.consumer.assign([TopicPartition(self.output.topic, 0, self.received)])
-        rows = json.loads(b"[%s]" % b",".join(it.value() or b"" for it in self.consumer.consume(count, TIMEOUT_SECONDS)))
+        messages = self.consumer.consume(count, TIMEOUT_SECONDS)
+        rows = json.loads(b"[%s]" % b",".join(message.value() or b"" for message in messages))
         self.consumer.unassign()
         first, second = ("id", "total") if self.workload == "filter" else ("orders", "cents")
         # Quix puts a reduced value into the member `value`.
@@ -101,7 +102,7 @@ class Run:
         self.process.kill()
         self.process.wait()
         self.consumer.close()
-        admin = AdminClient({"bootstrap.servers": self.servers, "log_level": 4})
+        admin = AdminClient({"bootstrap.servers": self.servers})
         for deletion in admin.delete_topics([f"{self.name}-in", self.output.topic]).values():
             deletion.result()
 

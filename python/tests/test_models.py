@@ -55,7 +55,7 @@ SCALARS = {
     UUID: [UUID(int=7)],
     date: [date.min, date.max],
     time: [time(1, 2, 3, 4000)],
-    datetime: [datetime.max, datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=5, minutes=30)))],  # noqa: DTZ901
+    datetime: [datetime.max, datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=5, minutes=30)))],
     Color: [Color.RED],
     Literal["a", 1]: ["a", 1],
     Any: [{"a": [1, 2.5, None]}],

@@ -5,9 +5,12 @@ from __future__ import annotations
 import time
 import weakref
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from . import _native
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 _POLL_SECONDS = 0.02
 _DEFAULTS: dict[str, object] = {
@@ -100,7 +103,7 @@ class KafkaBroker:
         """Shuts the broker down and discards its data."""
         self._stop()
 
-    def __enter__(self) -> KafkaBroker:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -146,13 +146,13 @@ def _difference(old: Any, new: Any) -> str | None:
     elif isinstance(old, list | tuple) and type(new) is type(old) and len(old) == len(new):
         parts = [(str(index), item, new[index]) for index, item in enumerate(old)]
     else:
-        return None if old == new or (old != old and new != new) or _is_same_instant(old, new) else ""
+        return None if old == new or _prints_alike(old, new) else ""
     for name, old_part, new_part in parts:
         if old_part is not new_part and (path := _difference(old_part, new_part)) is not None:
             return f".{name}{path}"
     return None
 
 
-def _is_same_instant(old: object, new: object) -> bool:
-    """`==` is false across time zones in the hour that repeats when daylight saving time ends."""
-    return isinstance(old, datetime) and isinstance(new, datetime) and old.isoformat() == new.isoformat()
+def _prints_alike(old: object, new: object) -> bool:
+    """`==` is false for NaN, and across time zones in the hour that repeats when daylight saving time ends."""
+    return type(old) is type(new) and isinstance(old, float | Decimal | datetime) and str(old) == str(new)

@@ -5,22 +5,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Literal
+from typing import ClassVar, Literal
 
 from . import _native
 from ._broker import properties
 from ._hints import Format
 from ._models import serde_for
 from ._serde import Serde
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    T = TypeVar("T", default=Any)
-else:
-    from typing import TypeVar
-
-    T = TypeVar("T")
+from ._values import V
 
 _KEYS = re.compile(r"ssl\..+|basic\.auth\.user\.info|bearer\.auth\.token|http\.read\.timeout\.ms|max\.retries")
 
@@ -42,7 +34,7 @@ class SchemaRegistry:
             self._properties.append((f"schema.registry.{name}", value))
 
 
-class _Registered(Serde[T]):
+class _Registered(Serde[V]):
     schema_type: ClassVar[Format]
 
     def __init__(
@@ -50,7 +42,7 @@ class _Registered(Serde[T]):
         registry: SchemaRegistry | str,
         schema: str | Mapping[str, object] | None = None,
         *,
-        model: type[T] | None = None,
+        model: type[V] | None = None,
         message: str | None = None,
         subject_strategy: Literal["topic", "record", "topic_record"] = "topic",
         auto_register: bool = True,
@@ -72,19 +64,19 @@ class _Registered(Serde[T]):
         return _native.schema_codec(self.registry._properties, self, self._model)
 
 
-class Avro(_Registered[T]):
+class Avro(_Registered[V]):
     """Avro with a Schema Registry."""
 
     schema_type = "AVRO"
 
 
-class Protobuf(_Registered[T]):
+class Protobuf(_Registered[V]):
     """Protobuf with a Schema Registry. The schema is the text of a `.proto` file."""
 
     schema_type = "PROTOBUF"
 
 
-class JsonSchema(_Registered[T]):
+class JsonSchema(_Registered[V]):
     """JSON Schema with a Schema Registry. Values are validated when they are written."""
 
     schema_type = "JSON"

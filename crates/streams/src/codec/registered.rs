@@ -79,7 +79,7 @@ impl Registered {
     /// Appends the encoding of JSON text. It fails if the schema cannot hold the value unchanged.
     pub fn encode_json(&self, field: &Field, json: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
         let (writer, start) = (self.writer(field)?, out.len());
-        let (encoded, mut losses) = formats::data::Losses::of(|| writer.encode_json(json, out));
+        let (encoded, mut losses) = data::Losses::of(|| writer.encode_json(json, out));
         encoded.map_err(CodecError::invalid)?;
         let Some(loss) = losses.next() else { return Ok(()) };
         out.truncate(start);
