@@ -7,7 +7,6 @@ The records are about 110 bytes of JSON with 1,000 keys. The filter passes half.
 
 import argparse
 import json
-import os
 import signal
 import statistics
 import subprocess
@@ -15,7 +14,6 @@ import sys
 import tempfile
 import time
 from importlib.metadata import version
-from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -58,8 +56,8 @@ class Run:
                                   "enable.auto.commit": False, "fetch.queue.backoff.ms": 10})
 
     def cpu_seconds(self) -> float:
-        user, system = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        # The id that Linux's clock_getcpuclockid returns.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def round(self, records: int) -> float:
         """Returns the records per CPU second."""
@@ -80,7 +78,7 @@ class Run:
         if sorted(self.read(len(expected))) != sorted(expected):
             sys.exit(f"{self.name} has written wrong results")
         self.sent, self.received = indexes.stop, self.received + len(expected)
-        return records / max(seconds, 1 / os.sysconf("SC_CLK_TCK"))
+        return records / seconds
 
     def expected(self, indexes: range) -> list[tuple[int, int]]:
         if self.workload == "filter":

@@ -7,9 +7,7 @@ use formats::client::{Client, ClientOptions, ResolvedSchema};
 use formats::schema::SchemaType;
 use formats::{EncoderOptions, Selection, SubjectStrategy};
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
-use pyo3::intern;
 use pyo3::prelude::*;
-use vltava_streams::BoxError;
 use vltava_streams::codec::{Codec, CodecError, Fetch, Field, Registered};
 
 use crate::codec::PyCodec;
@@ -32,23 +30,8 @@ struct Options {
 struct SchemaCodec {
     registered: Registered,
     can_write: bool,
-    /// A serde between a model and JSON text.
-    model: Option<Py<PyAny>>,
-}
-
-impl SchemaCodec {
-    fn json(&self, value: &Value) -> Result<String, BoxError> {
-        let mut json = Vec::new();
-        match &self.model {
-            None => value.write_json(&mut json)?,
-            Some(model) => {
-                json = Python::attach(|py| {
-                    model.bind(py).call_method1(intern!(py, "encode"), (value.to_python(py)?,))?.extract::<Vec<u8>>()
-                })?;
-            }
-        }
-        Ok(String::from_utf8(json)?)
-    }
+    /// Converts between values and JSON text.
+    model: PyCodec,
 }
 
 impl Codec<Value> for SchemaCodec {
@@ -58,15 +41,15 @@ impl Codec<Value> for SchemaCodec {
                 format!("the serde has no schema to write {} with; pass one, or use_latest=True", field.topic);
             return Err(CodecError::Unavailable(problem.into()));
         }
-        self.registered.encode_json(field, &self.json(value).map_err(CodecError::Invalid)?, out)
+        let mut json = Vec::new();
+        self.model.encode(field, value, &mut json)?;
+        self.registered.encode_json(field, str::from_utf8(&json).map_err(CodecError::invalid)?, out)
     }
 
-    fn decode(&self, _: &Field, bytes: &[u8]) -> Result<Value, CodecError> {
+    fn decode(&self, field: &Field, bytes: &[u8]) -> Result<Value, CodecError> {
         let mut json = Vec::new();
         self.registered.decode_json(bytes, &mut json)?;
-        let Some(model) = &self.model else { return Value::from_json(json.into()).map_err(CodecError::invalid) };
-        Python::attach(|py| Value::from_python(&model.bind(py).call_method1(intern!(py, "decode"), (json,))?))
-            .map_err(CodecError::invalid)
+        self.model.decode(field, &json)
     }
 
     fn prepare(&self, field: &Field) -> Option<Fetch> {
@@ -75,7 +58,7 @@ impl Codec<Value> for SchemaCodec {
 }
 
 #[pyfunction]
-fn schema_codec(config: Vec<(String, String)>, options: Options, model: Option<Py<PyAny>>) -> PyResult<PyCodec> {
+fn schema_codec(config: Vec<(String, String)>, options: Options, model: PyCodec) -> PyResult<PyCodec> {
     if *PROCESS.get_or_init(std::process::id) != std::process::id() {
         return Err(PyRuntimeError::new_err("the Schema Registry's client cannot be used after fork; use spawn"));
     }

@@ -91,13 +91,36 @@ def test_generated_values_come_back_unchanged(model):
 @each_kind
 @pytest.mark.parametrize("hint, value", [
     (float | None, math.nan), (float | None, math.inf), (Any, (1, 2)), (Any, {1: 2}), (Any, Decimal(1)),
-    (Any, date.min), (Base, Derived(1, "lost")),
+    (Any, date.min), (Any, enum.IntEnum("Level", "LOW").LOW), (Base, Derived(1, "lost")),
 ])
 def test_value_that_would_change_is_rejected(model, hint, value):
     cls = model(hint)
     serde, instance = serde_for(cls), cls(it=value)
     with pytest.raises((TypeError, ValueError)):
         serde.encode(instance)
+
+
+@each_kind
+def test_input_is_not_rounded_or_dropped_silently(model, caplog):
+    for hint, text in [(float, 2**53 + 1), (float, "0." + "123" * 8), (datetime, '"2026-01-01T00:00:00.000000001Z"')]:
+        with pytest.raises(ValueError, match="Model.it"):
+            serde_for(model(list[hint])).decode(f'{{"it": [{text}]}}'.encode())
+    serde, wider = serde_for(model(int)), b'{"it": 1, "tenant": "a"}'
+    assert [serde.decode(data).it for data in [b'{"it": 1}', wider, wider]] == [1, 1, 1]
+    assert caplog.text.count("Model.tenant") == 1
+    with pytest.raises(ValueError, match="merges keys"):
+        serde.bind("topic", True).decode(wider)
+
+
+def test_state_outside_the_fields_is_rejected():
+    class Visitors(pydantic.BaseModel):
+        _seen: set = pydantic.PrivateAttr(default_factory=set)
+
+    for model in [Visitors(), Base(1)]:
+        serde_for(type(model)).encode(model)
+        model._seen = {"eva"}
+        with pytest.raises(ValueError, match="_seen would be read back changed"):
+            serde_for(type(model)).encode(model)
 
 
 def test_masked_secret_is_rejected():

@@ -17,7 +17,7 @@ from enum import Enum
 from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 from uuid import UUID
 
-Format = Literal["JSON", "AVRO", "PROTOBUF"]
+SchemaType = Literal["JSON", "AVRO", "PROTOBUF"]
 Function = Callable[[Any], Any]
 
 _MISMATCH = (TypeError, ValueError, ArithmeticError)
@@ -36,7 +36,7 @@ class Converter(NamedTuple):
 class Converters:
     """Builds the converters of one format. `other` returns those of the classes that a library converts."""
 
-    def __init__(self, format: Format, other: Callable[[Any], Converter | None]) -> None:
+    def __init__(self, format: SchemaType, other: Callable[[Any], Converter | None]) -> None:
         self._other = other
         self._format = format
         self._classes: dict[object, Converter] = {
@@ -122,10 +122,10 @@ class Converters:
     def _load_float(self, value: Any) -> float:
         if self._format != "JSON" and str(value).partition(":")[0] in ("NaN", "Infinity", "-Infinity"):
             return float(value.partition(":")[0])
-        return _exact_float(_expect(value, Decimal, int))
+        return exact_float(_expect(value, Decimal, int))
 
     def _dump_float(self, value: Any) -> float | str:
-        number = value if isinstance(value, float) else _exact_float(_expect(value, int))
+        number = value if isinstance(value, float) else exact_float(_expect(value, int))
         if math.isfinite(number):
             return number
         if self._format == "JSON":
@@ -140,7 +140,7 @@ def field_hints(cls: type) -> dict[str, Any]:
         raise TypeError(f"cannot resolve the hints of {cls.__name__}: {error}; define it at module level") from None
 
 
-def _exact_float(number: Decimal | int) -> float:
+def exact_float(number: Decimal | int) -> float:
     """The float that prints as this number."""
     result = float(number)
     if result == number:
@@ -155,7 +155,7 @@ def with_floats(value: Any) -> Any:
         return {key: with_floats(item) for key, item in value.items()}
     if isinstance(value, list):
         return [with_floats(item) for item in value]
-    return _exact_float(value) if isinstance(value, Decimal) else value
+    return exact_float(value) if isinstance(value, Decimal) else value
 
 
 def _expect(value: Any, *classes: type) -> Any:

@@ -9,9 +9,9 @@ from typing import ClassVar, Literal
 
 from . import _native
 from ._broker import properties
-from ._hints import Format
+from ._hints import SchemaType
 from ._models import serde_for
-from ._serde import Serde
+from ._serde import JSON, Format, Serde
 from ._values import V
 
 _KEYS = re.compile(r"ssl\..+|basic\.auth\.user\.info|bearer\.auth\.token|http\.read\.timeout\.ms|max\.retries")
@@ -35,7 +35,7 @@ class SchemaRegistry:
 
 
 class _Registered(Serde[V]):
-    schema_type: ClassVar[Format]
+    schema_type: ClassVar[SchemaType]
 
     def __init__(
         self,
@@ -58,10 +58,12 @@ class _Registered(Serde[V]):
         self.subject_strategy = subject_strategy
         self.auto_register = auto_register
         self.use_latest = use_latest
-        self._model = None if model is None else serde_for(model, self.schema_type)
+        self._json = JSON if model is None else serde_for(model, self.schema_type)._format()
 
-    def _compile(self) -> _native.Codec:
-        return _native.schema_codec(self.registry._properties, self, self._model)
+    def _format(self) -> Format:
+        config, codecs = self.registry._properties, (self._json.output, self._json.stored)
+        output, stored = (_native.schema_codec(config, self, codec) for codec in codecs)
+        return Format(output, stored, self._json.name and self.schema_type)
 
 
 class Avro(_Registered[V]):
