@@ -21,12 +21,11 @@ class Record(NamedTuple):
 
 
 @dataclass
-class Side:
+class Observer:
     # Starts the names of this side's connectors, topics, files, slots and database.
     tag: str
     worker: Worker
     node: Node
-    postgres: Postgres
 
     def text(self, data: bytes | None) -> str | None:
         """Bytes as text that does not depend on the side."""
@@ -78,3 +77,8 @@ class Side:
     def check_has_not_failed(self, connector: str) -> None:
         if "FAILED" in self.worker.states(connector):
             raise CheckError(f"{connector} failed: {self.worker.call('GET', f'/connectors/{connector}/status')}")
+
+
+@dataclass
+class Side(Observer):
+    postgres: Postgres

@@ -109,10 +109,16 @@ impl Backfill {
                     delay = Some(error.message)
                 }
                 (Some(1054 | 1146), _) if is_stale => delay = Some(error.message),
-                _ => {
+                (number, _) => {
+                    let hint = if matches!(number, Some(1969 | 3024)) {
+                        "; add an index for the filter and the key"
+                    } else {
+                        ""
+                    };
+                    let error = format!("{error}{hint}");
                     let table = capture.queue.current().map_or("", |job| &job.table);
                     capture.settings.warn(table, "incomplete snapshot", &error);
-                    capture.queue.finish(Some(&error.message));
+                    capture.queue.finish(Some(&error));
                 }
             }
             self.next_attempt = Instant::now() + RETRY_BACKOFF;

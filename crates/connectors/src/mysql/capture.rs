@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use connect_api::{Error, Result, SourceBatch, SourcePartition, TaskContext, TaskHost};
+use connect_api::{Error, ErrorKind, Result, SourceBatch, SourcePartition, TaskContext, TaskHost};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ impl Capture {
     async fn sample(&mut self) -> Result<()> {
         let view = View::open(&self.server, &mut self.catalog, false).await?;
         self.offset = view.offset.clone();
-        snapshot::run(self, view).await
+        snapshot::run(self, view, false).await
     }
 
     async fn capture(&mut self, mut stored: Option<Offset>) -> Result<()> {
@@ -108,7 +108,9 @@ impl Capture {
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?
         {
-            if !matches!(mode, "when_needed" | "always") {
+            if gap.kind != ErrorKind::Fatal {
+                return Err(gap);
+            } else if !matches!(mode, "when_needed" | "always") {
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
             settings.warn("binlog", "gap", format_args!("{gap}. The new snapshot lacks the rows deleted in between"));
@@ -165,11 +167,17 @@ impl Capture {
         // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
         self.store().await?;
         snapshot::announce(self, &view.tables).await?;
-        snapshot::run(self, view).await
+        snapshot::run(self, view, false).await
     }
 
     /// An unfinished snapshot continues in a new view, after the changes up to that view.
     async fn resume(&mut self, mut offset: Offset) -> Result<()> {
+        let is_resumed = offset.snapshot.is_some();
+        if let Some(cursor) =
+            offset.snapshot.as_mut().filter(|it| it.selection != snapshot::selection(&self.settings.config))
+        {
+            *cursor = Cursor::default();
+        }
         let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
         offset.snapshot = offset.snapshot.or(again).filter(|_| self.settings.takes_snapshot());
         self.offset = offset;
@@ -183,7 +191,7 @@ impl Capture {
         if self.offset.snapshot == Some(Cursor::default()) {
             snapshot::announce(self, &view.tables).await?;
         }
-        snapshot::run(self, view).await
+        snapshot::run(self, view, is_resumed).await
     }
 
     async fn stream(&mut self, until: Option<&Offset>) -> Result<()> {

@@ -9,7 +9,7 @@ use connect_api::{Error, Result};
 use super::charset::Charset;
 use super::server::Server;
 use super::statement::tokens;
-use super::wire::{Wire, identifier, if_available, literal};
+use super::wire::{Wire, code, identifier, if_available, literal};
 use crate::debezium::topics::Topics;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -162,7 +162,11 @@ impl Catalog {
     /// Returns `None` if the table does not exist, or if the user may not read all of it.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
         let (condition, show) = (name.condition(), format!("SHOW CREATE TABLE {}", name.sql()));
-        let Some([_, ddl]) = if_available(self.wire.row(&show).await)? else { return Ok(None) };
+        let shown = self.wire.row(&show).await;
+        if shown.as_ref().is_err_and(|error| matches!(code(error), Some(1044 | 1142))) {
+            self.server.settings.warn(name, "privilege", "snapshots and defaults need SELECT on the whole table");
+        }
+        let Some([_, ddl]) = if_available(shown)? else { return Ok(None) };
         let sql = format!("SELECT table_type, engine, table_rows FROM information_schema.tables WHERE {condition}");
         let [kind, engine, rows] = self.wire.row(&sql).await?;
         check_kind(name, &kind)?;

@@ -92,7 +92,7 @@ impl Charset {
 
 /// GB 18030 has the characters above U+FFFF in order.
 fn supplementary(code: u32) -> Option<char> {
-    let [a @ 0x90.., b @ 0x30..0x3a, c @ 0x81.., d @ 0x30..0x3a] = code.to_be_bytes().map(u32::from) else {
+    let [a @ 0x90..0xff, b @ 0x30..0x3a, c @ 0x81..0xff, d @ 0x30..0x3a] = code.to_be_bytes().map(u32::from) else {
         return None;
     };
     char::from_u32(0x1_0000 + (((a - 0x90) * 10 + b - 0x30) * 126 + c - 0x81) * 10 + d - 0x30)

@@ -24,10 +24,12 @@ const NATIVE: &str = "mysql_native_password";
 const CACHING: &str = "caching_sha2_password";
 
 /// Results keep the character sets of their columns, as in the binlog. The timeouts let the task wait for Kafka.
+/// A sort must compare whole keys.
 const SESSION: &str =
     "SET NAMES utf8mb4, character_set_results = NULL, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES',
     autocommit = 1, completion_type = 0, sql_select_limit = 18446744073709551615, sql_big_selects = 1,
-    net_write_timeout = 604800, wait_timeout = 604800, lock_wait_timeout = 86400";
+    net_write_timeout = 604800, wait_timeout = 604800, lock_wait_timeout = 86400,
+    max_sort_length = 32768, sort_buffer_size = 4194304";
 
 pub(super) struct Endpoint {
     host: String,

@@ -51,6 +51,8 @@ pub(super) struct Cursor {
     pub order: String,
     pub last: Option<RowKey>,
     pub is_complete: bool,
+    /// A checksum of the lists that chose the tables. The snapshot starts again if they change.
+    pub selection: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -146,7 +146,8 @@ impl Server {
             && old != new
             && (offset.gtids.is_none() || old.0 == new.0)
         {
-            return lost(format!("{} was reset, or is another server's file (a failover needs GTIDs)", stored.file));
+            let failover = "a failover needs GTIDs and different server ids";
+            return lost(format!("{} was reset, or is another server's file ({failover})", stored.file));
         }
         let is_missing = end.is_none_or(|end| end.pos < stored.pos);
         let Some(own) = &mut offset.gtids else {
@@ -159,7 +160,10 @@ impl Server {
             gtids(wire, if self.is_mariadb { "@@gtid_binlog_state" } else { "@@global.gtid_executed" }).await?;
         if !executed.contains(own) {
             let reason = format!("the server has the transactions `{executed}`, but `{own}` were captured");
-            return Ok(Some(Error::failed(format!("{reason}; let it catch up if it is a replica"))));
+            if stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id")) {
+                return lost(format!("the binlog was reset: {reason}"));
+            }
+            return Ok(Some(Error::failed(format!("{reason}; let it catch up, or reset the connector's offsets"))));
         }
         if !self.is_mariadb {
             let (purged, sources) = (gtids(wire, "@@global.gtid_purged").await?, self.settings.gtid_sources.as_ref());

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use connect_api::{Error, Result};
+use connect_api::{Config, Error, Result};
 use serde_json::json;
 
 use super::capture::Capture;
 use super::catalog::{Definition, Name};
+use super::charset::Charset;
 use super::offset::Cursor;
 use super::select::{Order, Select};
 use super::view::View;
@@ -16,6 +17,13 @@ use crate::debezium::keys::snapshot_query;
 
 /// A query that sorts or filters a large table can be silent for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+/// See [`Cursor::selection`].
+pub(super) fn selection(config: &Config) -> u32 {
+    let (lists, mut crc) = (config.properties().iter().filter(|(key, _)| key.ends_with(".list")), flate2::Crc::new());
+    lists.for_each(|(key, value)| crc.update(format!("{key}={value}").as_bytes()));
+    crc.sum()
+}
 
 /// Writes the tables' DDL to the topic of schema changes.
 pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
@@ -32,14 +40,14 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
 }
 
 /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.
-pub(super) async fn run(capture: &mut Capture, mut view: View) -> Result<()> {
+pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool) -> Result<()> {
     capture.host.set_detail("phase", "snapshot".into());
     view.wire.timeout = READ_TIMEOUT;
     view.wire.query("SAVEPOINT unlocked").await?;
     for (index, name) in view.tables.iter().enumerate() {
         let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
-            let outcome = read(capture, &mut view.wire, name, cursor, view.tables.len() - index).await;
+            let outcome = read(capture, &mut view.wire, name, cursor, view.tables.len() - index, is_resumed).await;
             outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
             // This releases the table's metadata lock, behind which DDL and then all other statements would wait.
             view.wire.query("ROLLBACK TO unlocked").await?;
@@ -54,11 +62,24 @@ pub(super) async fn run(capture: &mut Capture, mut view: View) -> Result<()> {
     capture.flush().await
 }
 
-async fn read(capture: &mut Capture, wire: &mut Wire, name: &Name, stored: Cursor, tables_left: usize) -> Result<()> {
+async fn read(
+    capture: &mut Capture,
+    wire: &mut Wire,
+    name: &Name,
+    stored: Cursor,
+    tables_left: usize,
+    is_resumed: bool,
+) -> Result<()> {
     let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
     // The lock keeps the definition as it is.
     wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
-    let definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
+    let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
+    let custom = snapshot_query(&settings.config, &name.to_string());
+    // The expressions of a user's query need not have the character sets of the columns.
+    wire.query(&format!("SET character_set_results = {}", custom.map_or("NULL", |_| "utf8mb4"))).await?;
+    if custom.is_some() {
+        definition.columns.iter_mut().for_each(|column| column.charset = Charset::Utf8);
+    }
     let table = capture.table(definition)?;
     if !table.definition.is_transactional {
         table.warn(
@@ -66,9 +87,18 @@ async fn read(capture: &mut Capture, wire: &mut Wire, name: &Name, stored: Curso
             "writers wait while the snapshot reads this table, and it can include later changes; use InnoDB",
         );
     }
-    let custom = snapshot_query(&settings.config, &table.id);
+    if is_resumed && !table.has_key() {
+        table
+            .warn("repeated", "the snapshot was interrupted, so a copy of this table without a key can get rows twice");
+    }
     let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
-    let mut cursor = Cursor { table: name.to_string(), order: order.signature(), last: None, is_complete: false };
+    let mut cursor = Cursor {
+        table: name.to_string(),
+        order: order.signature(),
+        last: None,
+        is_complete: false,
+        selection: selection(&settings.config),
+    };
     let last = stored.last.as_ref().filter(|_| stored.table == cursor.table && stored.order == cursor.order);
     let sql = custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
     let select = Select::start(wire, &sql, &table, custom.is_some()).await?;

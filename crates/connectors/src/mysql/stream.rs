@@ -12,6 +12,7 @@ use super::binlog::{Binlog, Kind};
 use super::capture::Capture;
 use super::changes::Changes;
 use super::events::Source;
+use super::gtid::GtidSet;
 use super::offset::Offset;
 use super::server::Server;
 use super::signals::Inbox;
@@ -29,6 +30,8 @@ pub(super) struct Stream<'a> {
     changes: Changes<'a>,
     prepared: Prepared,
     inbox: Inbox,
+    /// The GTIDs that were streamed while the offset had none.
+    unlisted: GtidSet,
     /// Whether the offset is still the one that the stream started with. It can be that of another server.
     is_at_start: bool,
     next_tick: Instant,
@@ -49,6 +52,7 @@ impl<'a> Stream<'a> {
             changes,
             prepared,
             inbox,
+            unlisted: GtidSet::default(),
             is_at_start: true,
             next_tick: Instant::now(),
             next_heartbeat,
@@ -64,7 +68,8 @@ impl<'a> Stream<'a> {
             if now >= self.next_tick {
                 Box::pin(self.tick()).await?;
             }
-            if self.next_heartbeat.is_some_and(|time| now >= time) {
+            // A heartbeat's statement would wait for the snapshot's lock.
+            if until.is_none() && self.next_heartbeat.is_some_and(|time| now >= time) {
                 Box::pin(self.heartbeat()).await?;
             }
             let Changes { capture, backfill, .. } = &mut self.changes;
@@ -158,8 +163,8 @@ impl<'a> Stream<'a> {
         }
         let offset = &mut self.changes.capture.offset;
         (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
-        if let Some((gtids, gtid)) = offset.gtids.as_mut().zip(gtid) {
-            gtids.add(&gtid);
+        if let Some(gtid) = gtid {
+            offset.gtids.as_mut().unwrap_or(&mut self.unlisted).add(&gtid);
         }
         self.changes.backfill.streamed = self.binlog.position.clone();
         Ok(())
@@ -205,7 +210,7 @@ impl<'a> Stream<'a> {
         let gtids = if wants_gtids { self.server.offset_at(wire, position.clone()).await?.gtids } else { None };
         let end = self.server.end(wire).await?;
         if wants_gtids && (self.server.is_mariadb || end.is(position)) {
-            capture.offset.gtids = gtids;
+            capture.offset.gtids = gtids.filter(|visible| visible.contains(&self.unlisted));
         }
         capture.host.set_detail("binlog", json!({"position": position.to_string(), "end": end.to_string()}));
         capture.flush().await?;

@@ -112,8 +112,12 @@ impl Table {
         self.key.conversions.iter().chain(&self.row.conversions).any(|it| it.index == index)
     }
 
+    pub(super) fn has_key(&self) -> bool {
+        !self.key.conversions.is_empty()
+    }
+
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
-        if self.key.conversions.is_empty() {
+        if !self.has_key() {
             return Ok(Data::NULL);
         }
         Ok(Data::new(self.key.schema.clone(), self.convert(&self.key, cells)?))

@@ -1,0 +1,235 @@
+"""Captures real MySQL and MariaDB servers. Prints `right` or `WRONG` for each scenario.
+
+    interop/run mysql
+    SEED=7 MYSQL_KINDS=mariadb MYSQL_SCENARIOS=generated,kills interop/run --long mysql
+"""
+
+import json
+import os
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import mysql_failures
+from crashes import NODE_SETTINGS, QUICK_RECOVERY
+from mysql_failures import TABLE
+from mysql_servers import KINDS, MySql, Pipeline, Session, manual, numbers
+from mysql_tables import LOSSLESS, Generator, Table
+from servers import Node, Worker, wait_for
+from topics import expect
+
+IS_LONG = os.environ.get("LONG") == "true"
+SEED = int(os.environ.get("SEED") or 1)
+SETTINGS = {**QUICK_RECOVERY, "key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false",
+            "value.converter.replace.null.with.default": "false", "value.converter.decimal.format": "numeric",
+            "offset.flush.interval.ms": 100, "producer.transaction.timeout.ms": 20_000}
+
+
+def shop(it: Pipeline) -> None:
+    """The manual's configuration and command work."""
+    it.sql("CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1)")
+    it.config = json.loads(manual("json"))["config"]
+    it.stream({"database.port": it.server.port})
+    it.sql("INSERT INTO orders VALUES (2)")
+    it.snapshot(*manual("sh").split()[4:]).check_returncode()
+    markers = [event["source"]["snapshot"] for event in it.events("orders")]
+    expect(markers == ["last", "false", "incremental", "incremental"], str(markers))
+
+
+def generated(it: Pipeline) -> None:
+    """The snapshot, the binlog and an incremental snapshot have the server's value for every type."""
+    random, width = Generator(SEED), 3 if IS_LONG else 12
+    every = [row[0] for row in it.sql("SHOW CHARACTER SET") if row[0] != "binary"]
+    types = random.types(it.server.is_mariadb, every if IS_LONG else ["latin1", "sjis", "utf16", "utf32"])
+    random.shuffle(types)
+    groups = [types, *(types[start:start + width] for start in range(0, len(types), width))]
+    tables = [Table(f"t{index}", random, group) for index, group in enumerate(groups)]
+    it.sql("SET innodb_strict_mode = 0;" + "".join(table.create() for table in tables))
+    it.sql("".join(table.insert() for table in tables for _ in range(8)))
+    it.stream(LOSSLESS | {"incremental.snapshot.chunk.size": 3})
+    for table in tables:
+        table.check(it, it.copy(table.name))
+    it.sql("".join(f"BEGIN; {table.change()} {random.choice(tables).change()} COMMIT;" for table in tables * 10))
+    it.sql("".join(f"UPDATE {table.name} SET hidden = NULL;" for table in tables))
+    it.catch_up()
+    for table in tables:
+        table.check(it, it.copy(table.name))
+    expect("rows_read" in (result := it.snapshot(r".*\.t\d+", "--wait")).stdout, result.stderr)
+    for table in tables:
+        rows = [event["after"] for event in it.events(table.name) if event["source"]["snapshot"] == "incremental"]
+        table.check(it, sorted(rows, key=lambda row: row["id"]))
+
+
+def rollbacks(it: Pipeline) -> None:
+    """Only committed rows arrive, with savepoints and XA, in small and large transactions."""
+    def prepare(number: int, sql: str) -> None:
+        it.sql(f"XA START 'x{number}'; {sql}; XA END 'x{number}'; XA PREPARE 'x{number}'")
+
+    def insert(first: int, count: int = 1) -> str:
+        return f"INSERT INTO t SELECT n, 0, REPEAT('x', 60000) FROM {numbers(first, first + count - 1)}"
+
+    it.sql(f"{TABLE}; CREATE TABLE plain (id int PRIMARY KEY) ENGINE = MyISAM")
+    prepare(1, insert(1))
+    it.sql("FLUSH BINARY LOGS")
+    it.stream({"column.truncate.to.1.chars": ".*note"})
+    for number, count in [(2, 1), (3, 1), (100, 40), (4, 1)]:
+        prepare(number, insert(number, count))
+    for first, count in [(200, 1), (300, 40)]:
+        it.sql(f"""BEGIN; {insert(first)}; SAVEPOINT `A b`; {insert(first + 2, count)}; SAVEPOINT c;
+                   INSERT INTO plain VALUES ({first}); ROLLBACK TO c; ROLLBACK TO `a B`; {insert(first + 1)}; COMMIT""")
+    it.sql(f"""BEGIN; {insert(6)}; INSERT INTO plain VALUES (6); ROLLBACK;
+               XA START 'y'; {insert(5)}; XA END 'y'; XA COMMIT 'y' ONE PHASE;
+               XA COMMIT 'x1'; XA COMMIT 'x2'; XA ROLLBACK 'x3'; XA COMMIT 'x100'""")
+    it.catch_up()
+    it.stop()
+    it.sql("XA COMMIT 'x4'")
+    it.start()
+    it.check_copy("plain")
+    ids = sorted(event["after"]["id"] for event in it.events())
+    expect(ids == [1, 2, 4, 5, *range(100, 140), 200, 201, 300, 301], str(ids))
+
+
+def behind(it: Pipeline) -> None:
+    """A connector that is behind gives each row the columns of its time."""
+    it.sql(TABLE)
+    it.stream({"skipped.operations": "none"})
+    it.stop()
+    it.sql("""INSERT INTO t VALUES (1, -1, 'a'); ALTER TABLE t DROP note, ADD e enum('x', 'y') FIRST;
+              INSERT INTO t VALUES ('y', 2, 2); /* why */ TRUNCATE `t`; ALTER TABLE t CHANGE n m int unsigned;
+              ALTER TABLE t MODIFY e enum('y', 'x'); INSERT INTO t VALUES ('y', 3, 4294967295); RENAME TABLE t TO old;
+              CREATE TABLE t AS SELECT 4 id; DROP TABLE t, old""")
+    it.stream()
+    rows = [event["after"] for event in it.events()]
+    expect(rows == [{"id": 1, "n": -1, "note": "a"}, {"e": "y", "id": 2, "n": 2}, None,
+                    {"e": "y", "id": 3, "m": 4294967295}, {"id": 4}], str(rows))
+    it.shows("behind.t (DDL)")
+
+
+def settings(it: Pipeline) -> None:
+    """A wrong setting is rejected with a statement that fixes it."""
+    def rejection(config: dict[str, object]) -> str:
+        response = it.worker.request("PUT", f"/connectors/{it.name}/config", it.config | config)
+        expect(response.status == 400, f"{config} was accepted")
+        return str(response.body["message"])
+
+    it.sql("CREATE USER weak IDENTIFIED BY 'secret'; GRANT SELECT ON *.* TO weak")
+    it.config |= {"database.user": "weak", "database.ssl.mode": "disabled"}
+    expect("Access denied" in rejection({"database.password": "wrong"}), "the wrong password is not named")
+    rejection({"database.user": "capture", "database.ssl.mode": "verify_identity"})
+    it.sql("SET GLOBAL binlog_format = MIXED, GLOBAL binlog_row_image = NOBLOB, GLOBAL binlog_row_metadata = MINIMAL")
+    for remedy in rejection({}).split(" run ")[1:]:
+        it.sql(remedy.split(" and add")[0].split(";")[0].split("\n")[0])
+    it.sql(f"{TABLE}; INSERT INTO t VALUES (1, 1, 'a')")
+    it.stream()
+    it.check_copy()
+
+
+def unreadable(it: Pipeline) -> None:
+    """A change without its whole rows stops the task, or is reported if the task is to continue."""
+    key, statements = "event.processing.failure.handling.mode", "SET binlog_format = STATEMENT;"
+    cases = [(f"{statements} UPDATE t SET n = n + 1", "binlog_format"),
+             (f"{statements} DELETE FROM outside.v WHERE id = 2", "binlog_format"),
+             ("SET binlog_row_image = MINIMAL; UPDATE t SET n = n + 1", "binlog_row_image"),
+             ("SET GLOBAL binlog_row_metadata = MINIMAL; UPDATE t SET n = 0; SET GLOBAL binlog_row_metadata = FULL",
+              "binlog_row_metadata"),
+             ("SET binlog_row_value_options = PARTIAL_JSON; UPDATE t SET j = JSON_SET(j, '$[0]', 2)", "partial JSON")]
+    it.sql(f"""{TABLE}; ALTER TABLE t ADD j json; CREATE DATABASE outside; CREATE VIEW outside.v AS SELECT * FROM t;
+               CREATE TABLE outside.t (n int);
+               INSERT INTO t SELECT n, 1, '', JSON_ARRAY(1, REPEAT('x', 99)) FROM {numbers(1, 2)}""")
+    for sql, remedy in cases[:-1] if it.server.is_mariadb else cases:
+        it.stream({key: "fail"})
+        it.sql(f"{statements} INSERT INTO outside.t VALUES (1)")
+        it.catch_up()
+        it.sql(sql)
+        it.fails(remedy)
+        it.stream({key: "warn"})
+        it.shows("skipped the change")
+        it.stop()
+
+
+def warnings(it: Pipeline) -> None:
+    """Each value that Debezium's format changes gets a warning."""
+    it.sql("CREATE TABLE t (id int PRIMARY KEY, a date, b bigint unsigned, c date, d decimal(30), e time(6), f bool)")
+    it.stream({"decimal.handling.mode": "double", "time.precision.mode": "connect", "converters": "b",
+               "b.type": "io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter"})
+    it.sql(f"INSERT INTO t VALUES (1, '2024-00-00', {2 ** 63}, '0001-01-01', {2 ** 63 + 1}, '0:0:0.0001', 2)")
+    it.sql("TRUNCATE t")
+    for text in ["t.a (replaced)", "t (truncate)", *(f"t.{column} (changed)" for column in "bcdef")]:
+        it.shows(text)
+
+
+def formats(it: Pipeline) -> None:
+    """Compression, rows above 16 MB, hidden columns, tagged GTIDs, domains and files without checksums are read."""
+    it.sql(f"""{TABLE}; CREATE TABLE big (id int PRIMARY KEY, b longblob, n int);
+               INSERT INTO big VALUES (1, REPEAT('x', 17000000), 1);
+               ALTER TABLE t ADD {'UNIQUE (note, id)' if it.server.is_mariadb else 'INDEX ((n + 1))'}""")
+    it.stream({"column.truncate.to.1.chars": r".*\.b", "include.query": True})
+    compress = "SET GLOBAL log_bin_compress" if it.server.is_mariadb else "SET binlog_transaction_compression"
+    tag = "SET gtid_domain_id = 7" if it.server.is_mariadb else "SET gtid_next = 'AUTOMATIC:tag'"
+    for first, checksum in [(1000, "NONE"), (2000, "CRC32")]:
+        it.sql(f"""SET GLOBAL binlog_checksum = {checksum}; UPDATE big SET n = n + 1; {compress} = 1;
+                   INSERT INTO t SELECT n, 0, REPEAT(HEX(RANDOM_BYTES(1024)), 4) FROM {numbers(first, first + 300)};
+                   {tag}; UPDATE t SET n = 1 WHERE id = {first}; DELETE FROM t WHERE id = {first + 1};
+                   {compress} = 0""")
+        it.check_copy()
+        it.stop()
+        it.stream()
+    expect(len(it.events()) == 606 and it.copy("big") == [{"id": 1, "b": "eA==", "n": 3}], "rows were repeated or lost")
+
+
+def signals(it: Pipeline) -> None:
+    """A signal table starts snapshots with a filter or a surrogate key, and a wrong signal leaves the stream alone."""
+    it.sql(f"""CREATE TABLE t AS SELECT n id, 0 n FROM {numbers(1, 20)};
+               CREATE TABLE s (id varchar(64) PRIMARY KEY, type varchar(32), data text);
+               GRANT INSERT ON s TO capture""")
+    it.stream({"snapshot.mode": "no_data", "signal.data.collection": "signals.s", "incremental.snapshot.chunk.size": 4})
+    it.sql("INSERT INTO s VALUES ('a', 'execute-snapshot', '{')")
+    for options, text in [("", "needs a unique"), ("--surrogate-key n", "equal values"),
+                          ("--surrogate-key id --filter 1)OR(1", "syntax"), ("--surrogate-key id --filter id>11", "9")]:
+        result = it.snapshot("signals.t", "--wait", *options.split())
+        expect(text in result.stdout + result.stderr, str(result))
+    expect([event["after"]["id"] for event in it.events()] == list(range(12, 21)), "the filter selected other rows")
+
+
+def busy(it: Pipeline) -> None:
+    """A snapshot starts beside a long query and an open transaction, and leaves no table blocked."""
+    it.sql(f"{TABLE}; INSERT INTO t VALUES (1, 1, 'a')")
+    with Session(it.server.port, it.name) as reader, Session(it.server.port, it.name) as writer:
+        reader("LOCK TABLES t READ LOCAL" if it.server.is_mariadb else "HANDLER t OPEN")
+        writer("BEGIN; INSERT INTO zz_marks VALUES (-1)")
+        it.start({"snapshot.lock.timeout.ms": 1000})
+        wait_for("the stream", lambda: it.details().get("phase") == "streaming")
+        it.sql("SET lock_wait_timeout = 1; SELECT * FROM t")
+        writer("COMMIT")
+    it.check_copy("zz_marks")
+
+
+SHORT: list[Callable[[Pipeline], None]] = [shop, generated, rollbacks, behind, settings, mysql_failures.purged]
+ALL = [*SHORT, unreadable, warnings, formats, signals, busy, *mysql_failures.SCENARIOS]
+
+
+def main() -> int:
+    names, failures = os.environ.get("MYSQL_SCENARIOS"), 0
+    chosen = [it for it in ALL if it.__name__ in names.split(",")] if names else ALL if IS_LONG else SHORT
+    for kind in KINDS:
+        with (tempfile.TemporaryDirectory(prefix="mysql-") as name, MySql(Path(name), kind) as server,
+              Node(Path(name), NODE_SETTINGS | {"vltava.durability": "kafka"}, f"{kind}-node") as node,
+              Worker(Path(name), node, "capture", SETTINGS, f"{kind}-worker") as worker):
+            server.sql(manual("sql"))
+            for scenario in chosen:
+                started, verdict, text = time.monotonic(), "right", scenario.__doc__
+                with closing(Pipeline(scenario.__name__, server, node, worker)) as pipeline:
+                    try:
+                        scenario(pipeline)
+                    except Exception:  # noqa: BLE001 - the other scenarios must still run
+                        verdict, text, failures = "WRONG", f"{traceback.format_exc()}{pipeline.task()}", failures + 1
+                print(f"{verdict} {kind} {scenario.__name__} in {time.monotonic() - started:.0f} s: {text}", flush=True)
+    return 1 if failures or not chosen else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
