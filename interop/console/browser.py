@@ -18,6 +18,7 @@ WIDE, NARROW = 1360, 400
 SCREENSHOTS = os.environ.get("SCREENSHOTS")
 # The page's timers run ten times as fast, so that the tests do not wait five seconds for each refresh.
 FAST_TIMERS = "{ const wait = setTimeout; window.setTimeout = (run, ms) => wait(run, ms / 10); }"
+OVERFLOWS = "(all) => all.some((it) => it.scrollWidth > it.clientWidth)"
 REPORT_VIOLATIONS = "addEventListener('securitypolicyviolation', (it) => console.error('CSP: ' + it.violatedDirective))"
 
 
@@ -27,7 +28,9 @@ class BrowserTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         chromium = cls.enterClassContext(sync_playwright()).chromium
-        browser = chromium.launch(executable_path=shutil.which("chromium"))
+        # The headless shell takes much less CPU time than the whole browser, and so does drawing without a GPU emulator.
+        program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+        browser = chromium.launch(executable_path=program, args=["--disable-gpu", "--disable-software-rasterizer"])
         cls.browser = cls.enterClassContext(contextlib.closing(browser))
         expect.set_options(timeout=TIMEOUT_MS)
 
@@ -68,11 +71,15 @@ class BrowserTest(unittest.TestCase):
         expect(self.page.locator("main")).to_contain_text(text)
         self.assertEqual(self.page.locator(".injected").count(), 0)
 
+    def resize(self, width: int) -> None:
+        self.page.set_viewport_size({"width": width, "height": 860})
+
     def save(self, name: str) -> None:
-        """Checks that the page fits a narrow window, and saves its screenshots."""
-        for width in (NARROW, WIDE):
-            self.page.set_viewport_size({"width": width, "height": 860})
-            if self.page.evaluate("document.documentElement.scrollWidth") > width:
+        """Checks that the page fits its window and a phone, where no table may scroll, and saves its screenshots."""
+        self.page.wait_for_load_state()
+        for width in sorted({NARROW, WIDE if SCREENSHOTS else self.page.viewport_size["width"]}):
+            self.resize(width)
+            if self.page.locator("html, .table" if width == NARROW else "html").evaluate_all(OVERFLOWS):
                 self.problems.append(f"{self.page.url} is wider than {width} pixels")
             for theme in ("dark", "light") if SCREENSHOTS else ():
                 self.page.emulate_media(color_scheme=theme)

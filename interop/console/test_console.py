@@ -2,13 +2,15 @@
 
 import json
 import re
+import subprocess
 from datetime import datetime, timedelta
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
+from servers import VLTAVA, Node, write_properties
 
-from browser import FAST_TIMERS, BrowserTest
+from browser import FAST_TIMERS, NARROW, BrowserTest
 from nodes import MARKUP, ORDERS, Cluster, cluster
 
 
@@ -55,6 +57,16 @@ class ConsoleTest(BrowserTest):
         self.press("Delete the topic")
         self.see("Deleted the topic returns.")
 
+    def test_1_topics_in_the_object_store(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        for kind, key in [("tiered", "remote.storage.enable"), ("diskless", "diskless.enable")]:
+            self.open("create-topic")
+            self.fill({"name": f"{kind}-events"})
+            self.page.get_by_label("Storage").select_option(key)
+            self.press("Create the topic")
+            self.see(f"This topic is {kind}.")
+        self.save("diskless")
+
     def test_2_keyboard_and_theme(self) -> None:
         self.open("topics")
         self.page.keyboard.press("Tab")
@@ -91,6 +103,17 @@ class ConsoleTest(BrowserTest):
         self.save("tail")
         producer.get_by_role("button", name="Send again").click()
         expect(self.page.locator("#tail-rows tr")).to_have_count(2)
+
+    def test_3_records_search_is_cancelled(self) -> None:
+        # The browser holds the request back, because a search of this topic would end before the click.
+        held: list[Route] = []
+        self.page.route("**/search?*", lambda route: held.insert(0, route))
+        with self.page.expect_request("**/search?*"):
+            self.open("records/orders?value=Brno")
+        with self.page.expect_event("requestfailed"):
+            self.press("Cancel")
+        expect(self.page.locator("#search-status")).to_be_hidden()
+        held[0].abort()
 
     def test_3_records_fold_and_have_columns_and_local_times(self) -> None:
         self.open("records/orders")
@@ -132,7 +155,12 @@ class ConsoleTest(BrowserTest):
         self.page.wait_for_load_state()
         chooser.set_input_files({**file, "buffer": b" " * 300_000})
         self.see("The upload is larger than 256 KiB.")
-        chooser.set_input_files({**file, "buffer": b"syntax = 'proto3'; message Reading { string room = 1; }"})
+        text = "syntax = 'proto3'; message Reading { string room = 1; }"
+        chooser.set_input_files({**file, "buffer": text.replace(" ", "\xa0").encode()})
+        self.press("Decode")
+        self.see("Line 1 of reading.proto has the invisible character U+00A0")
+        self.page.wait_for_load_state()
+        chooser.set_input_files({**file, "buffer": text.encode("utf-16")})
         self.press("Decode")
         expect(self.page.locator(".json")).to_contain_text(f'"room": {json.dumps(MARKUP)}')
         self.save("decoded")
@@ -176,6 +204,14 @@ class ConsoleTest(BrowserTest):
         self.fill({"confirm": "billing"}, self.page.locator("form[action$='/delete-offsets']"))
         self.press("Delete the offsets")
         self.see("Deleted the group's offsets in orders.")
+
+    def test_4_share_group(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.cluster.vltava("configs", "alter", "--group=packers", "--set=share.auto.offset.reset=earliest")
+        self.cluster.vltava("consume", "orders", "--share", "--group=packers", "--count=20", "--raw")
+        self.open("groups/packers")
+        self.see("Start offset")
+        self.save("share-group")
 
     def test_5_schemas(self) -> None:
         self.open("schemas/customers-value/diff")
@@ -238,6 +274,11 @@ class ConsoleTest(BrowserTest):
         self.see("2097152 2 MiB")
         self.follow("Preview a drain")
         self.see("Too few brokers remain")
+        # These plans only move leaders and remove replicas, so the planner also accepts them on a nearly full disk.
+        self.follow("Brokers")
+        self.follow("Preview a rebalance")
+        self.press("Start")
+        self.see("Rebalance the cluster done")
         self.open("topics/payments/manage")
         self.fill({"factor": "2"})
         self.press("Preview")
@@ -247,9 +288,15 @@ class ConsoleTest(BrowserTest):
         self.press("Start")
         self.see("payments to 2 done")
         self.see("3 of 3 partitions")
-        self.follow("Preview a rebalance")
-        self.press("Start")
-        self.see("Rebalance the cluster done")
+
+    def test_7_mirrors(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        source = self.enterClassContext(Node(self.cluster.folder, name="source"))
+        subprocess.run([VLTAVA, "topics", "create", "invoices", "-b", source.address], check=True, capture_output=True)
+        file = write_properties(self.cluster.folder / "client.properties", {"bootstrap.servers": source.address})
+        self.cluster.vltava("mirrors", "create", "frankfurt", f"--source={file}")
+        self.open("mirrors")
+        self.see("invoices frankfurt mirroring")
 
     def test_7_security(self) -> None:
         self.open("security/create-user")
@@ -277,6 +324,7 @@ class ConsoleTest(BrowserTest):
         self.see(MARKUP)
 
     def test_8_every_linked_page(self) -> None:
+        self.resize(NARROW)
         self.open("")
         queue, seen = [self.page.url, self.page.url + "records/page-views"], {"overview"}
         for url in queue:

@@ -24,6 +24,19 @@
 
   const liveElements = (page) => [...page.querySelectorAll("[data-live][id]")];
 
+  // On a phone, a row becomes a block whose cells show their headings. Tables with a class have their own layout.
+  function labelCells(page) {
+    for (const table of page.querySelectorAll("table:not([class])")) {
+      const headings = [...table.querySelectorAll("thead th")].map((it) => (it.querySelector(".visually-hidden") ? "" : it.textContent));
+      for (const cell of table.querySelectorAll("td")) {
+        const isTitle = cell.cellIndex === 0 && !/^\d+$/.test(cell.textContent);
+        if (!isTitle && headings[cell.cellIndex]) cell.dataset.label = headings[cell.cellIndex];
+        if (!cell.textContent.trim() && !cell.querySelector("progress, svg, input")) cell.classList.add("blank");
+      }
+      table.className = "stacked";
+    }
+  }
+
   function showProblem(text) {
     const banner = document.getElementById("offline");
     if (banner.textContent !== text) banner.textContent = text;
@@ -70,6 +83,7 @@
       location.reload();
     } else if (response.ok || showsError) {
       showProblem("");
+      labelCells(page);
       for (const old of [...liveElements(document), document.getElementById("missing")]) {
         replace(old, page.getElementById(old.id));
       }
@@ -117,10 +131,7 @@
   });
 
   document.addEventListener("DOMContentLoaded", () => {
-    // In a narrow window the navigation and the tabs scroll sideways.
-    for (const current of document.querySelectorAll("nav > [aria-current]")) {
-      current.parentElement.scrollLeft = current.offsetLeft - (innerWidth - current.offsetWidth) / 2;
-    }
+    labelCells(document);
     document.querySelector("[aria-invalid]")?.focus();
     if (isLive()) setTimeout(keepRefreshing, REFRESH_MS);
   });

@@ -94,6 +94,12 @@ document.addEventListener("DOMContentLoaded", () => {
     update();
   }
 
+  // Some Windows programs save text as UTF-16, with a byte order mark.
+  function decode(bytes) {
+    const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[new Uint8Array(bytes.slice(0, 2)).join()];
+    return new TextDecoder(encoding).decode(bytes);
+  }
+
   // The chosen files go into the form as text. Files past the limit are not read.
   function upload(input) {
     let texts = [];
@@ -103,7 +109,7 @@ document.addEventListener("DOMContentLoaded", () => {
       button.disabled = error.hidden = true;
       try {
         if (files.reduce((sum, file) => sum + file.size, 0) > limit) throw new Error(`The upload is larger than ${limit / 1024} KiB.`);
-        texts = await Promise.all(files.map(async (file) => [`file:${file.name}`, await file.text()]));
+        texts = await Promise.all(files.map(async (file) => [`file:${file.name}`, decode(await file.arrayBuffer())]));
       } catch ({ message }) {
         [texts, input.value, error.textContent, error.hidden] = [[], "", message, false];
       }

@@ -13,8 +13,9 @@ const DEFAULT_LISTENER: &str = "http://localhost:9080";
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
-/// The default topics of the Schema Registry and Connect.
-const SERVICE_TOPICS: [&str; 4] = ["_schemas", "connect-configs", "connect-offsets", "connect-status"];
+/// The default topics of tiered storage, the Schema Registry and Connect.
+const SERVICE_TOPICS: [&str; 5] =
+    ["__remote_log_metadata", "_schemas", "connect-configs", "connect-offsets", "connect-status"];
 
 /// The keys that neither the Kafka client nor TLS reads.
 const KEYS: &[&str] = &[

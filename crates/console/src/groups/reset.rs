@@ -65,8 +65,8 @@ impl Change {
         match self.current.map(|current| self.offset - current) {
             None => "first offset of the group".to_owned(),
             Some(0) => "no change".to_owned(),
-            Some(ahead @ 1..) => format!("skips {}", fmt::plural(ahead, "record")),
-            Some(back) => format!("reads {} again", fmt::plural(-back, "record")),
+            Some(ahead @ 1..) => format!("skips {}", fmt::plural(ahead, "offset")),
+            Some(back) => format!("reads {} again", fmt::plural(-back, "offset")),
         }
     }
 

@@ -70,7 +70,9 @@ impl Uploads {
         });
         let (main, mut references) = (files.pop().ok_or("Choose a file, or paste its text.")?, Vec::new());
         resolve(&main.text, &mut files, &mut references);
-        let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| error.to_string())?;
+        let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| {
+            format!("{error}{}", [&main].into_iter().chain(&references).find_map(invisible).unwrap_or_default())
+        })?;
         let codec = Codec::new(&schema, message).map_err(|error| error.to_string())?;
         let texts: Vec<&str> = references.iter().chain([&main]).map(|file| file.text.as_str()).collect();
         let hash = row::hex(&digest(&SHA256, texts.join("\0").as_bytes()).as_ref()[..16]).replace(' ', "");
@@ -82,6 +84,17 @@ impl Uploads {
         }
         Ok(format!("{hash}.{}", codec.message().map_or("", |message| message.full_name())))
     }
+}
+
+/// Names the first invisible character outside line comments. Text from a web page often has no-break spaces.
+fn invisible(file: &ResolvedReference) -> Option<String> {
+    let is_invisible =
+        |it: &char| !it.is_ascii_whitespace() && (it.is_whitespace() || it.is_control() || *it == '\u{200b}');
+    let name = if file.name.is_empty() { "the text" } else { &file.name };
+    file.text.lines().zip(1..).find_map(|(line, number)| {
+        let code = u32::from(line.split("//").next()?.chars().find(is_invisible)?);
+        Some(format!(". Line {number} of {name} has the invisible character U+{code:04X}; replace it with a space."))
+    })
 }
 
 fn imports(text: &str) -> Vec<String> {

@@ -65,7 +65,7 @@ pub(super) async fn empty(context: Context) -> Outcome {
         match errors.pop() {
             None => return context.redirect(link(name), &format!("Deleted all records of {name}.")),
             Some(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
-                form.fail("A topic can be emptied only if its cleanup.policy includes delete.");
+                form.fail("A topic can be emptied only if its cleanup.policy includes delete and it is not mirrored.");
             }
             Some(error) if failed < page.partitions => {
                 form.fail(format!("{failed} of {} partitions may still have their records: {error}", page.partitions));

@@ -63,7 +63,9 @@ async fn the_lag_in_a_topic_counts_the_committed_records_of_generated_transactio
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_has_its_own_subjects_and_all_pages_count_the_same_topics() {
     let Setup { broker, registry: _registry, client, browser } = setup().await;
-    create_topic(&admin(&broker), "t", 1).await;
+    for topic in ["t", "__remote_log_metadata"] {
+        create_topic(&admin(&broker), topic, 1).await;
+    }
     for subject in ["t-key", "t-shop.Order", "t-eu-value", "tt-value"] {
         client.register(subject, &Definition::new(SchemaType::Avro, r#""int""#), false).await.unwrap();
     }
