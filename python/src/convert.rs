@@ -61,6 +61,14 @@ impl Value {
         }
     }
 
+    /// Copies the objects in a result whose function keeps running, and so may change them.
+    pub fn snapshot(self) -> PyResult<Value> {
+        if crate::json::is_plain(&self, 0) {
+            return Ok(self);
+        }
+        Python::attach(|py| Value::from_python(&self.export(py, true)?))
+    }
+
     /// Python's `bool(value)`.
     #[inline]
     pub fn is_true(&self) -> Result<bool, BoxError> {
@@ -81,7 +89,7 @@ impl Value {
         match self {
             Value::List(items) | Value::Tuple(items) => Ok(items.clone()),
             _ => Python::attach(|py| {
-                let items = self.to_python(py)?.try_iter()?.map(|item| Value::from_python(&item?));
+                let items = self.to_python(py)?.try_iter()?.map(|item| Value::from_python(&item?)?.snapshot());
                 items.collect::<PyResult<_>>().map(Arc::new)
             }),
         }

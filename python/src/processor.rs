@@ -221,20 +221,12 @@ impl PyContext {
     }
 
     fn forward(&self, key: Value, value: Value, timestamp: Option<i64>, headers: Option<HeaderList>) -> PyResult<()> {
-        let (key, value) = (snapshot(key)?, snapshot(value)?);
+        let (key, value) = (key.snapshot()?, value.snapshot()?);
         self.with(|call| {
             call.results.push(Forwarded { key, value, timestamp, headers });
             Ok(())
         })
     }
-}
-
-/// The processor may change an object after it has forwarded it.
-fn snapshot(value: Value) -> PyResult<Value> {
-    if crate::json::is_plain(&value, 0) {
-        return Ok(value);
-    }
-    Python::attach(|py| Value::from_python(&value.export(py, true)?))
 }
 
 fn headers<A>(cx: &ProcessorContext<'_, A, A>) -> HeaderList {

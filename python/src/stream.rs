@@ -43,7 +43,7 @@ pub struct PyCompletion(Mutex<Option<oneshot::Sender<PyResult<Value>>>>);
 impl PyCompletion {
     /// `future` is a finished `concurrent.futures.Future`.
     fn finish(&self, future: &Bound<'_, PyAny>) {
-        let result = future.call_method0("result").and_then(|result| Value::from_python(&result));
+        let result = future.call_method0("result").and_then(|result| Value::from_python(&result)?.snapshot());
         let sender = self.0.lock().take();
         // The task may have been closed meanwhile.
         drop(sender.map(|sender| sender.send(result)));

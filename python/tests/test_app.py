@@ -80,6 +80,18 @@ def test_operator_overflows_the_output_and_closes_the_application(new_app, kafka
     assert len(kafka_broker.consume("out")) == 50
 
 
+def test_row_in_the_wrong_partition_is_reported(new_app, kafka_broker, caplog):
+    kafka_broker.create_topic("rows", 2)
+    for partition in (0, 1, 0, 1):
+        kafka_broker.produce("rows", "1", "a", partition=partition)
+    app = new_app()
+    app.stream("in").repartition("moved").join(app.table("rows"), vs.right())
+    with app:
+        while app.metrics().processed < 10:
+            time.sleep(0.01)
+    assert caplog.text.count("a row is not in the partition of its key") == 1
+
+
 def test_start_reports_a_missing_topic(new_app):
     app = new_app()
     app.stream("missing").to("out")

@@ -138,6 +138,29 @@ def test_long_numbers_and_null_keep_their_meaning():
     assert driver.read_raw("rows")[0].value == numbers
 
 
+def test_sum_accepts_long_fractions_among_floats():
+    app = App("app")
+    app.stream("in").group_by_key().agg("rows", value=agg.sum())
+    driver, long = TestDriver(app), Decimal("0.5" + "0" * 40 + "1")
+    for value, total in [(long, long), (0.25, 0.75)]:
+        driver.send("in", "a", value)
+        assert driver.store("rows")["a"] == {"value": total}
+
+
+def test_generator_may_change_what_it_has_yielded():
+    def totals(words):
+        counts = Counter()
+        for word in words:
+            counts[word] += 1
+            yield counts
+
+    app = App("app")
+    app.stream("in").flat_map_values(totals).to("out")
+    driver = TestDriver(app)
+    driver.send("in", "a", "xx")
+    assert pairs(driver) == [("a", {"x": 1}), ("a", {"x": 2})]
+
+
 def test_equal_json_keys_share_a_row():
     app = App("app")
     app.stream("in").group_by(col(), key=vs.Json()).count("rows")
@@ -156,7 +179,7 @@ def test_equal_json_keys_share_a_row():
         (lambda app, it: it.group_by("name"), "col"),
         (lambda app, it: it.map_values(vs.acc()), "cannot use acc"),
         (lambda app, it: it.select_key(col()).join(app.table("rows"), into="row"), "repartition"),
-        (lambda app, it: it.join(app.table("rows", key=vs.Json()), into="row"), "one key serde"),
+        (lambda app, it: it.join(app.table("rows", key=Failing()), into="row"), "one key serde"),
         (lambda app, it: it.merge(App("other").stream("in")), "two applications"),
         (lambda app, it: it.group_by_key().window(vs.session(1, grace=0)).aggregate("rows", 0, max), "merge="),
         (lambda app, it: app.table("rows").group_by(col()).agg("least", n=agg.min()), "count, sum and mean"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -148,7 +149,10 @@ class App:
         value: SerdeLike[V] | None = None,
         timestamp: Function[V, Timestamp] | None = None,
     ) -> Table[TextKey, V]:
-        """Reads a topic as a table, in which a null value deletes the row. The store's default name is the topic."""
+        """Reads a topic as a table, in which a null value deletes the row. The store's default name is the topic.
+
+        `timestamp` does not apply to deletions, which keep the timestamp of their record.
+        """
         graph, options = self._graph, self._graph.store(store or topic)
         keys, values = self._formats(key, value, [topic])
         extract = None if timestamp is None else graph.compile("timestamps", timestamp)
@@ -207,7 +211,9 @@ class App:
         """Returns whether to skip a record, and its dead letter topic."""
         if not isinstance(error, Exception) or isinstance(error, SerdeUnavailableError | TopologyError):
             return False, None
-        if self._graph.coroutines.has_lost_loop():
+        # While the program ends, executors and clients fail for records that are valid.
+        is_ending = self._must_stop or isinstance(error, RuntimeError)
+        if self._graph.coroutines.has_lost_loop() or (is_ending and not threading.main_thread().is_alive()):
             return False, None
         try:
             action = self._on_error(error) if callable(self._on_error) else self._on_error

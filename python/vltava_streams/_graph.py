@@ -13,7 +13,7 @@ from ._errors import TopologyError
 from ._expr import Expr, acc, col, key, left, lit, right
 from ._loop import Coroutines
 from ._serde import Format, resolve
-from ._values import Duration, K, R, V, W, optional_millis
+from ._values import Duration, K, R, V, W, isolate, optional_millis
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,11 @@ _SIGNATURES: dict[str, tuple[dict[str, Expr], set[str]]] = {
     "initial": ({}, {"key"}),
     "aggregator": ({"aggregate": acc(), "value": col()}, {"key", "col", "acc"}),
     "joiner": ({"left": left(), "right": right()}, {"left", "right", "col"}),
+}
+_RESULT_PARTS: dict[str, Callable[[Any], object]] = {
+    **dict.fromkeys(["peek", "for-each"], lambda _: None),
+    **dict.fromkeys(["filter", "branch"], bool),
+    **dict.fromkeys(["flat_map", "flat-map-values"], list),
 }
 
 
@@ -103,7 +108,7 @@ class Graph:
         if serde is None:
             return default
         compiled = resolve(serde)
-        if compiled.name is None:
+        if compiled.uses_python:
             self.note_python("serde", serde)
         return compiled
 
@@ -134,10 +139,16 @@ class Graph:
         """Starts calls of an `async` function without waiting for them."""
         (call, parameters), submit = self._callable(step, function, kind), self.coroutines.submit
 
+        # The result is copied, so this keeps only the part that the step needs.
+        keep = _RESULT_PARTS.get(step, lambda result: result)
+
+        async def run(key: object, value: object) -> object:
+            return keep(await (call(key, value) if "key" in parameters else call(value)))
+
         def start(key: object, value: object, completion: _native.Completion) -> None:
             result: Future[Any] = Future()
             result.add_done_callback(completion.finish)
-            submit(lambda: call(key, value) if "key" in parameters else call(value), result)
+            submit(lambda: run(key, value), result)
 
         return start
 
@@ -158,13 +169,15 @@ class Graph:
             raise TypeError(f'{step} takes a function or an expression such as col("name"), not {function!r}')
         hint = {"value": "; with_key(function) adds the key", "record": f"; {step}_values passes only the value"}
         check_signature(step, function, list(parameters), hint.get(kind, ""))
+        if inspect.isgeneratorfunction(function) and not step.startswith("flat"):
+            raise TypeError(f"{step} would never run the body of a generator; use flat_map_values")
         self.note_python(step, function)
         if not inspect.isasyncgenfunction(function):
             return function, parameters
         generate = function
 
         async def collect(*arguments: object) -> list[object]:
-            return [item async for item in generate(*arguments)]
+            return [isolate(item) async for item in generate(*arguments)]
 
         return collect, parameters
 
@@ -186,5 +199,5 @@ def is_async(function: object) -> bool:
 
 
 def check_same_keys(first: Format, second: Format) -> None:
-    if first.name and second.name and first.name != second.name:
+    if first.name != second.name:
         raise TopologyError(f"{first.name} keys and {second.name} keys are partitioned differently; use one key serde")

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from ._stream import Stream
 
 Aggregator: TypeAlias = Binary[R, V, R | Delete]
+_SerdeOrPart: TypeAlias = SerdeLike[Any] | Aggregation | None
 
 # The initial value of a reduction.
 _FIRST_VALUE = object()
@@ -44,7 +45,10 @@ def _aggregators(
 class _Named:
     """The expressions of `agg()`. A field that a stored row lacks starts from its initial value."""
 
-    def __init__(self, parts: Mapping[str, Aggregation]) -> None:
+    def __init__(self, graph: Graph, parts: Mapping[str, Aggregation], value: _SerdeOrPart) -> None:
+        if isinstance(value, Aggregation):
+            parts, value = {**parts, "value": value}, None
+        self.format = graph.format(value, JSON)
         if not parts or not all(isinstance(part, Aggregation) for part in parts.values()):
             raise TypeError('agg() takes named aggregations, such as total=agg.sum("cents")')
         self.parts = parts
@@ -104,10 +108,15 @@ class _Aggregatable(Generic[K, V]):
         """`add(aggregate, value)` returns the new aggregate or `DELETE`. Sessions also need `merge` for two of them."""
         return self._build(store, initial, add, merge, self._graph.format(value, JSON), final)
 
-    def agg(self, store: StoreName, /, *, final: bool = False, **parts: Aggregation) -> Table[K, dict[str, Any]]:
-        """Keeps a dict of named aggregations: `agg("sales", orders=agg.count(), cents=agg.sum("cents"))`."""
-        named = _Named(parts)
-        return named.finish(store, self._build(store, {}, named.add, named.merge, JSON, final))
+    def agg(
+        self, store: StoreName, /, *, final: bool = False, value: _SerdeOrPart = None, **parts: Aggregation
+    ) -> Table[K, dict[str, Any]]:
+        """Keeps a dict of named aggregations: `agg("sales", orders=agg.count(), cents=agg.sum("cents"))`.
+
+        `value` is the serde of that dict, such as a `TypedDict`, for types that JSON lacks.
+        """
+        named = _Named(self._graph, parts, value)
+        return named.finish(store, self._build(store, {}, named.add, named.merge, named.format, final))
 
     def _build(
         self,
@@ -227,10 +236,10 @@ class GroupedTable(Generic[K, V]):
     ) -> Table[K, R]:
         return self._build(store, initial, add, subtract, self._graph.format(value, JSON))
 
-    def agg(self, store: StoreName, /, **parts: Aggregation) -> Table[K, dict[str, Any]]:
+    def agg(self, store: StoreName, /, *, value: _SerdeOrPart = None, **parts: Aggregation) -> Table[K, dict[str, Any]]:
         """Takes `count`, `sum` and `mean`."""
-        named = _Named(parts)
-        return named.finish(store, self._build(store, {}, named.add, named.subtract(), JSON))
+        named = _Named(self._graph, parts, value)
+        return named.finish(store, self._build(store, {}, named.add, named.subtract(), named.format))
 
     def _build(self, store: StoreName, initial: object, add: object, subtract: object, values: Format) -> Table[K, Any]:
         options, codecs = self._graph.store(store), (self._key.stored, self._value.stored)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pickle
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any, Generic, TypeAlias
 
@@ -33,7 +33,7 @@ class Serde(Generic[V]):
 
     def _format(self) -> Format:
         codec = self._compile()
-        return Format(codec, codec, None)
+        return Format(codec, codec, type(self).__qualname__, True)
 
 
 SerdeLike: TypeAlias = Serde[V] | type[V]
@@ -46,11 +46,12 @@ class Format:
     output: _native.Codec
     # For stores and repartition topics, which must return what they were given.
     stored: _native.Codec
-    # Set for the formats that run without Python.
-    name: str | None
+    # Keys whose formats have different names may be in different partitions.
+    name: str
+    uses_python: bool = False
 
     def windowed(self, size: int | None) -> Format:
-        return Format(self.output.windowed(size), self.stored.windowed(size), self.name and f"windowed {self.name}")
+        return Format(self.output.windowed(size), self.stored.windowed(size), f"windowed {self.name}", self.uses_python)
 
 
 def _builtin(name: str) -> Format:
@@ -61,7 +62,10 @@ JSON, TEXT, LONG = _builtin("json"), _builtin("str"), _builtin("int")
 
 
 class Json(Serde[Any]):
-    """JSON, the default for values. A number that a float would round is a `Decimal`, and NaN is rejected."""
+    """JSON, the default for values. A number that a float would round is a `Decimal`, and NaN is rejected.
+
+    Keys are written without spaces and with sorted fields. Read keys as `str` or `bytes` to keep their bytes.
+    """
 
     def encode(self, value: Any) -> bytes:
         return JSON.output.dump("", False, value) or b"null"
@@ -119,4 +123,4 @@ def resolve(serde: Any) -> Format:
         raise TypeError(f"pass an instance of the serde: {serde.__name__}(...)")
     from ._models import serde_for
 
-    return serde_for(serde)._format()
+    return replace(serde_for(serde)._format(), name=repr(serde))

@@ -239,8 +239,9 @@ class Stream(Generic[K, V]):
         `store` is `context.state`. A name creates a store with this stream's keys and JSON values. The results keep the
         key serde, and count as rekeyed.
         """
-        if store is not None and not isinstance(store, StateStore):
+        if store is not None or stores:
             self._require_partitioned("a processor with a store")
+        if store is not None and not isinstance(store, StateStore):
             store = KeyValueStore(self._graph, store, self._key, JSON)
         connected = [*stores] if store is None else [store, *stores]
         handles = [it._connect(self._graph) for it in connected]

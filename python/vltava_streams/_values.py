@@ -5,11 +5,13 @@ from __future__ import annotations
 import copy
 import enum
 import json
+import logging
 import operator
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Generic
 from uuid import UUID
 
@@ -92,7 +94,16 @@ def header_list(headers: Headers) -> list[tuple[str, bytes | None]]:
     return list(headers.items() if isinstance(headers, Mapping) else headers)
 
 
+@cache
+def _warn_of_null() -> None:
+    logging.getLogger("vltava_streams").warning(
+        "a record has the JSON text null, which functions get as None; a function that returns None writes a tombstone"
+    )
+
+
 def parse_exact(text: str) -> object:
+    if text == "null":
+        _warn_of_null()
     return json.loads(text, parse_float=Decimal)
 
 

@@ -6,14 +6,33 @@ Each takes a field's name or an expression, or nothing for the whole value. `Non
 
 from __future__ import annotations
 
+import decimal
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
-from ._expr import Expr, col, lit, when
+from ._expr import Expr, _operation, col, lit, when
 
 __all__ = ["Aggregation", "collect", "count", "first", "last", "max", "mean", "min", "sum"]
 
 _Step = Callable[[Expr, Expr], Expr]
+_EXACT = decimal.Context(prec=1000, traps=[decimal.Inexact, decimal.InvalidOperation])
+
+
+def _total(a: Any, b: Any, sign: int) -> Any:
+    """JSON numbers can be a mix of floats and decimals, which Python does not add. Decimals alone never round."""
+    if {type(a), type(b)} == {float, decimal.Decimal}:
+        a, b = float(a), float(b)
+    with decimal.localcontext(_EXACT):
+        return a + b if sign > 0 else a - b
+
+
+def _plus(total: Expr, value: Expr) -> Expr:
+    return _operation("add", lambda a, b: _total(a, b, 1), total, value)
+
+
+def _minus(total: Expr, value: Expr) -> Expr:
+    return _operation("sub", lambda a, b: _total(a, b, -1), total, value)
 
 
 @dataclass(frozen=True, eq=False)
@@ -41,7 +60,7 @@ def count(of: str | Expr | None = None) -> Aggregation:
 
 
 def sum(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, 0, lambda total, value: total + value, _subtract=lambda total, value: total - value)
+    return Aggregation(of, 0, _plus, _subtract=_minus)
 
 
 def mean(of: str | Expr | None = None) -> Aggregation:
@@ -49,9 +68,9 @@ def mean(of: str | Expr | None = None) -> Aggregation:
     return Aggregation(
         of,
         [0, 0],
-        lambda state, value: lit([state[0] + value, state[1] + 1]),
-        lambda state, other: lit([state[0] + other[0], state[1] + other[1]]),
-        lambda state, value: lit([state[0] - value, state[1] - 1]),
+        lambda state, value: lit([_plus(state[0], value), state[1] + 1]),
+        lambda state, other: lit([_plus(state[0], other[0]), state[1] + other[1]]),
+        lambda state, value: lit([_minus(state[0], value), state[1] - 1]),
         lambda state: when(state[1], state[0] / state[1], None),
     )
 

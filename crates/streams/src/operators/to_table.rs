@@ -58,6 +58,9 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
             // Look-ups encode their keys, so the stored key must be encoded in the same way.
             cx.with_buffer(|cx, buffer| match self.writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => {
+                    if !cx.config.hashed_inputs.is_empty() {
+                        cx.check_partition(self.codecs.key.codec.partition_key(key_bytes));
+                    }
                     self.writer.replace(cx, key_bytes, key, record.value.and(value.as_ref()), record.value)
                 }
                 None => cx.drop_record(),

@@ -30,7 +30,7 @@ use super::topics::{self, Ranges, Topics};
 use super::{Metrics, StreamsConfig, TaskState};
 use crate::data::millis;
 use crate::task::{InputOffset, Overflow, Task, TaskConfig};
-use crate::topology::TopicId;
+use crate::topology::{TopicId, TopicKind};
 
 /// An input is paused when its task cannot process and has buffered this much of it.
 const MAX_BUFFERED_RECORDS: usize = 10_000;
@@ -245,7 +245,10 @@ impl Tasks {
         let info = |topic: TopicId| topics.get(&*plan.topics[topic.0].name);
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
+        let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
+        let hashed = subtopology.copartition_groups.iter().filter(|group| group.iter().any(is_internal)).flatten();
         let options = TaskConfig {
+            hashed_inputs: hashed.filter_map(|topic| Some((*topic, info(*topic)?.partitions))).collect(),
             cache_bytes: config.cache_bytes,
             max_idle_ms,
             error_handler: config.error_handler.clone(),

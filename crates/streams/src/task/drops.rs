@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use observe::Seldom;
 
-use super::Context;
+use super::{Context, Route};
 use crate::Failure;
 use crate::error::Flow;
 
@@ -38,6 +38,22 @@ impl Context {
     pub(super) fn skip_record(&mut self, action: &str, failure: &Failure) {
         self.counters.failed += 1;
         self.log_drop(&self.drop_logs.failed, &format_args!("{action}: {failure}"));
+    }
+
+    /// Warns once if a table's row is not in the partition to which a repartition topic sends its key.
+    pub fn check_partition(&mut self, key: &[u8]) {
+        let is_misplaced = |(topic, partitions): &(_, i32)| {
+            self.record.topic == Some(*topic) && Route::of_key(Some(key)).partition(*partitions) != Some(self.partition)
+        };
+        let Some(index) = self.config.hashed_inputs.iter().position(is_misplaced) else { return };
+        let (topic, _) = self.config.hashed_inputs.swap_remove(index);
+        tracing::warn!(
+            topic = &**self.topic_name(topic),
+            partition = self.partition,
+            offset = self.record.offset,
+            "a row is not in the partition of its key, so joins after a repartition miss it; produce with murmur2 and \
+             the same key bytes, or read the topic as a stream and call `repartition` and `to_table`"
+        );
     }
 
     fn log_drop(&self, log: &Seldom, event: &dyn Display) {

@@ -77,6 +77,8 @@ pub(crate) struct TaskConfig {
     pub max_idle_ms: i64,
     pub error_handler: ErrorHandler,
     pub limits: Option<Arc<OutputLimits>>,
+    /// The inputs that are joined with a repartition topic, with their partition counts.
+    pub hashed_inputs: Vec<(TopicId, i32)>,
     pub host: Option<Arc<dyn Host>>,
 }
 
