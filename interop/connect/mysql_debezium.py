@@ -25,7 +25,7 @@ COLUMNS = [
     ("bigint", "1", "-9223372036854775808"), ("bigint unsigned", "1", "18446744073709551615"),
     ("float", "0.1", "-1e30"), ("float(7,3)", "1.5", "-0.1"), ("double", "0.1", "1e-300"), ("double(9,2)", "0.1", "0"),
     ("decimal(10,2)", "12.3", "-99999999.99"), ("decimal(65,30)", "1", "-1e-30"), ("decimal", "128", "0"),
-    ("bit(1)", "b'1'", "0"), ("bit(10)", "b'1000000011'", "0"), ("bit(64)", "b'1'", "~0"), ("year", "2024", "0"),
+    ("bit(1)", "b'1'", "0"), ("bit(10)", "b'1000000011'", "0"), ("bit(64)", "b'1'", "~0"), ("year", "2024", "1901"),
     ("date", "'2024-02-29'", "'0001-01-01'"), ("date", "'1000-01-01'", "'0000-00-00'"),
     ("time", "'01:02:03'", "'23:59:59'"), ("time(3)", "'01:02:03.4'", "0"), ("time(6)", "'01:02:03.456789'", "0"),
     ("datetime", "'2024-02-29 01:02:03'", "0"), ("datetime(3)", "'2024-02-29 01:02:03.4'", "'1900-01-01'"),
@@ -48,7 +48,8 @@ MODES: dict[str, dict[str, Any]] = {
     "strings": {**NARROW, **UNWRAP, "decimal.handling.mode": "string", "time.precision.mode": "isostring",
                 "binary.handling.mode": "hex", "bigint.unsigned.handling.mode": "precise", "converters": "b",
                 "b.type": "io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter",
-                "json.string.formatting.mode": "database", "enable.time.adjuster": False},
+                "json.string.formatting.mode": "database", "enable.time.adjuster": False, "heartbeat.interval.ms": 200,
+                "connect.keep.alive.interval.ms": 5000},
     "connect": {**NARROW, "decimal.handling.mode": "double", "time.precision.mode": "connect", "include.query": True,
                 "binary.handling.mode": "base64", "column.mask.with.3.chars": r".*\.text_\d+",
                 "column.truncate.to.2.chars": r".*\.varchar_\d+", "column.exclude.list": r".*\.year_\d+",
@@ -100,9 +101,10 @@ def wait_for_round(side: Observer, number: int) -> None:
 
 def observe(side: Observer, server: MySql, number: int) -> Observations:
     wait_for_round(side, number)
+    # Debezium stores the end of a transaction only with a later heartbeat.
     _, end, *_ = server.sql("SHOW MASTER STATUS" if server.is_mariadb else "SHOW BINARY LOG STATUS")[0]
-    side.wait_for_offset(f"{side.tag}_default", {"pos": end})
-    stored = side.worker.call("GET", f"/connectors/{side.tag}_default/offsets")
+    side.wait_for_offset(f"{side.tag}_strings", {"pos": end})
+    stored = side.worker.call("GET", f"/connectors/{side.tag}_strings/offsets")
     seen = {f"{server.kind} offsets: stored": json.loads(json.dumps(stored).replace(side.tag, "side"))}
     counts: dict[str, int] = {}
     for record in side.read(f"{side.tag}_"):
@@ -110,12 +112,10 @@ def observe(side: Observer, server: MySql, number: int) -> Observations:
         shown = side.show(record._replace(headers=[(key, None if key.endswith(".runId") else value)
                                                    for key, value in record.headers]))
         is_snapshot = re.search(r'"snapshot":"(?!false)', shown["value"] or "")
-        # Debezium's snapshot starts with DROP and USE statements.
-        if topic != "default" or not is_snapshot:
-            shown["value"] = shown["value"] and (TIMES.sub(r"\g<1>0", shown["value"]) if is_snapshot else
-                                                 PROCESSING_TIMES.sub(r"\1", shown["value"]))
-            counts[topic] = counts.get(topic, 0) + 1
-            seen[f"{server.kind} {topic}: record {counts[topic]}"] = shown
+        shown["value"] = shown["value"] and (TIMES.sub(r"\g<1>0", shown["value"]) if is_snapshot else
+                                             PROCESSING_TIMES.sub(r"\1", shown["value"]))
+        counts[topic] = counts.get(topic, 0) + 1
+        seen[f"{server.kind} {topic}: record {counts[topic]}"] = shown
     (LOGS / f"{server.kind}-{number}-{side.tag}.json").write_text(json.dumps(seen, indent=1))
     return seen
 

@@ -16,7 +16,7 @@ use super::server::Server;
 use super::stream::Stream;
 use super::table::{Table, has_cascade};
 use super::view::View;
-use super::{partition, snapshot};
+use super::{partition, schema_changes, snapshot};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
@@ -160,13 +160,13 @@ impl Capture {
             self.offset.position.file_id = server.identify(&self.offset.position.file).await?;
             let tables = self.catalog.tables().await?;
             self.store().await?;
-            return snapshot::announce(self, &tables).await;
+            return schema_changes::announce(self, &tables).await;
         }
         let view = View::open(&server, &mut self.catalog, true).await?;
         self.offset = Offset { snapshot: Some(Cursor::default()), ..view.offset.clone() };
         // After a crash, the stream must start before every row in Kafka. Otherwise it could miss that row's delete.
         self.store().await?;
-        snapshot::announce(self, &view.tables).await?;
+        schema_changes::announce(self, &view.tables).await?;
         snapshot::run(self, view, false).await
     }
 
@@ -189,7 +189,7 @@ impl Capture {
             self.stream(Some(&view.offset)).await?;
         }
         if self.offset.snapshot == Some(Cursor::default()) {
-            snapshot::announce(self, &view.tables).await?;
+            schema_changes::announce(self, &view.tables).await?;
         }
         snapshot::run(self, view, is_resumed).await
     }
@@ -223,7 +223,7 @@ impl Capture {
 
     pub(super) fn warn_of_booleans(&self, name: &Name) {
         if self.settings.config.get("converters").is_none() {
-            let message = "BOOLEAN columns are int16. Debezium makes them boolean if it has streamed their DDL; for that \
+            let message = "BOOLEAN columns are int8. Debezium makes them boolean if it has streamed their DDL; for that \
                 type, set `converters=b` and `b.type=io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter`";
             self.settings.warn(name, "boolean", message);
         }

@@ -83,6 +83,7 @@ pub(super) struct Column {
     pub declared: String,
     pub collation: String,
     pub default: Option<String>,
+    pub is_auto_increment: bool,
 }
 
 #[derive(Clone, Default)]
@@ -94,6 +95,7 @@ pub(super) struct Definition {
     pub estimated_rows: i64,
     pub is_transactional: bool,
     pub is_sequence: bool,
+    pub collation: String,
     pub ddl: String,
 }
 
@@ -167,16 +169,19 @@ impl Catalog {
             self.server.settings.warn(name, "privilege", "snapshots and defaults need SELECT on the whole table");
         }
         let Some([_, ddl]) = if_available(shown)? else { return Ok(None) };
-        let sql = format!("SELECT table_type, engine, table_rows FROM information_schema.tables WHERE {condition}");
-        let [kind, engine, rows] = self.wire.row(&sql).await?;
+        let sql = format!(
+            "SELECT table_type, engine, table_rows, table_collation FROM information_schema.tables WHERE {condition}"
+        );
+        let [kind, engine, rows, collation] = self.wire.row(&sql).await?;
         check_kind(name, &kind)?;
         let sql = format!(
             "SELECT column_name, column_type, is_nullable, character_set_name, collation_name, column_default,
-                column_default IS NULL OR extra LIKE '%GENERATED%', column_key
+                column_default IS NULL, column_key, extra
             FROM information_schema.columns WHERE {condition} ORDER BY ordinal_position"
         );
         let (mut columns, mut key) = (Vec::new(), Vec::new());
-        for [column, declared, nullable, charset, collation, default, is_computed, role] in self.wire.rows(&sql).await?
+        for [column, declared, nullable, charset, collation, default, has_none, role, extra] in
+            self.wire.rows(&sql).await?
         {
             let unknown = || Error::fatal(format!("the type {declared} of {name} is not supported; exclude the table"));
             let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
@@ -185,7 +190,8 @@ impl Catalog {
             columns.push(Column {
                 charset: if let Some(id) = id { self.charset(id).await?.0 } else { Charset::Utf8 },
                 labels: tokens(&declared).filter(|it| it.1.is_some()).map(|it| it.0.into_owned()).collect(),
-                default: self.constant(default, sql, is_computed == "1"),
+                default: self.constant(default, sql, has_none == "1" || extra.contains("GENERATED")),
+                is_auto_increment: extra.contains("auto_increment"),
                 is_optional: nullable == "YES",
                 name: column,
                 sql,
@@ -199,7 +205,16 @@ impl Catalog {
         key.sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
         let (estimated_rows, is_sequence) = (rows.parse().unwrap_or(0), kind == "SEQUENCE");
         let is_transactional = engine == "InnoDB" || engine == "ROCKSDB";
-        Ok(Some(Definition { name: name.clone(), columns, key, estimated_rows, is_transactional, is_sequence, ddl }))
+        Ok(Some(Definition {
+            name: name.clone(),
+            columns,
+            key,
+            estimated_rows,
+            is_transactional,
+            is_sequence,
+            collation,
+            ddl,
+        }))
     }
 
     /// The text of a default. As in Debezium, the current time is the start of 1970, and other expressions are none.

@@ -14,10 +14,10 @@ use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::Cursor;
 use super::rows::{self, Layout};
-use super::signals;
 use super::statement::{Ddl, Query, Statement, classify};
 use super::table::Table;
 use super::table_map::{self, TableMap};
+use super::{schema_changes, signals};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 
@@ -208,11 +208,13 @@ impl<'a> Changes<'a> {
             "0" => name,
             _ => Name::new(&name.database.to_lowercase(), &name.table.to_lowercase()),
         };
-        self.source.row = 0;
+        (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
         match classify(&sql, &query.database) {
             Statement::Other => Ok(()),
             Statement::Change(name) => self.refuse(name.map(stored)).await,
-            Statement::Ddl(ddl) => self.ddl(Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl }, &sql),
+            Statement::Ddl(ddl) => {
+                self.ddl(Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl }, &sql).await
+            }
             Statement::Truncate(name) => {
                 let name = stored(name);
                 if settings.captures(&name)? {
@@ -244,14 +246,20 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn ddl(&mut self, ddl: Ddl, sql: &Text) -> Result<()> {
+    async fn ddl(&mut self, ddl: Ddl, sql: &Text) -> Result<()> {
         let (settings, capture) = (self.capture.settings.clone(), &mut *self.capture);
         let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
         for name in &ddl.names {
             let is_in_database = settings.captures_database(name)?;
             let is_captured = is_in_database && (name.table.is_empty() || settings.captures(name)?);
             if settings.config.flag("include.schema.changes") && (is_captured || (is_in_database && has_all_tables)) {
-                capture.events.schema_change(ddl.action, name, sql, &self.source);
+                let is_dropped = ddl.action == "DROP" && !name.table.is_empty();
+                let definition = match is_captured && !is_dropped && !name.table.is_empty() {
+                    true => schema_changes::definition_after(capture, name, &self.source).await?,
+                    false => None,
+                };
+                let sql = if is_dropped { format!("DROP TABLE {}", name.sql()) } else { sql.to_string() };
+                capture.events.schema_change(ddl.action, name, definition.as_ref(), &sql, &self.source);
             }
             if !is_captured {
                 continue;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use connect_api::{Data, Field, Header, Record, Result, Schema, Struct, TaskHost, Text, Type, Value};
 
-use super::catalog::Name;
+use super::catalog::{Definition, Name};
 use super::config::Settings;
 use super::rows::Cell;
+use super::schema_changes;
 use super::table::Table;
 use crate::debezium::envelopes::{self, Envelopes, SKIPPED_TRUNCATE, VERSION, keyed, now_us};
-use crate::debezium::values::{data, optional, required, structure};
+use crate::debezium::values::{optional, required, structure};
 
 /// The parts of the `source` field that change.
 #[derive(Default)]
@@ -54,7 +55,7 @@ impl Events {
             optional("thread", Type::Int64),
             text("query"),
         ];
-        let (source, table_change) = (envelopes::source_schema(connector, source), table_change_schema());
+        let (source, table_change) = (envelopes::source_schema(connector, source), schema_changes::schema());
         let value = vec![
             Field::new("source", source.clone()),
             required("ts_ms", Type::Int64),
@@ -131,11 +132,18 @@ impl Events {
         self.host.skip_at(&format_args!("{what} at {}:{}", source.file, source.pos), 1, reason);
     }
 
-    /// The record has no definition of the table, which is known only when the binlog has a row of it.
-    pub(super) fn schema_change(&mut self, action: &str, name: &Name, ddl: &str, source: &Source) {
+    pub(super) fn schema_change(
+        &mut self,
+        action: &str,
+        name: &Name,
+        definition: Option<&Definition>,
+        ddl: &str,
+        source: &Source,
+    ) {
         let (database, table) = (name.database.as_str(), Some(name.table.as_str()).filter(|table| !table.is_empty()));
-        let change = table.map(|table| vec![action.into(), format!(r#""{database}"."{table}""#).into(), Value::Null]);
-        let changes = Value::Array(Vec::from_iter(change.map(|values| data(&self.table_change, values).value)));
+        let changes = Value::Array(Vec::from_iter(
+            table.map(|_| schema_changes::entry(&self.table_change, action, name, definition)),
+        ));
         let source = self.source(source, database.into(), table.into());
         let value = vec![source, Value::Int64(now_us() / 1000), database.into(), Value::Null, ddl.into(), changes];
         let record = keyed(self.envelopes.prefix.clone(), &self.schema_change, database.into(), value);
@@ -164,22 +172,4 @@ impl Events {
         ];
         Struct::new(self.envelopes.source.clone(), values).into()
     }
-}
-
-fn table_change_schema() -> Schema {
-    let named = |name: &str, fields| structure(&format!("io.debezium.connector.schema.{name}"), fields);
-    let (text, number) = (|name| optional(name, Type::String), |name| optional(name, Type::Int32));
-    let (flag, texts) =
-        (|name| optional(name, Type::Boolean), |name| optional(name, Type::Array(Schema::of(Type::String))));
-    let column = [
-        &[required("name", Type::String), required("jdbcType", Type::Int32), number("nativeType")][..],
-        &[required("typeName", Type::String), text("typeExpression"), text("charsetName"), number("length")],
-        &[number("scale"), required("position", Type::Int32), flag("optional"), flag("autoIncremented")],
-        &[flag("generated"), text("comment"), text("defaultValueExpression"), texts("enumValues")],
-    ];
-    let columns = required("columns", Type::Array(named("Column", column.concat())));
-    let table =
-        named("Table", vec![text("defaultCharsetName"), texts("primaryKeyColumnNames"), columns, text("comment")]);
-    let [kind, id] = ["type", "id"].map(|name| required(name, Type::String));
-    named("Change", vec![kind, id, Field::new("table", table.with_optional(true))])
 }

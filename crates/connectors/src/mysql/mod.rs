@@ -22,6 +22,7 @@ mod input;
 mod json;
 mod offset;
 mod rows;
+mod schema_changes;
 mod select;
 mod server;
 mod signals;
@@ -31,6 +32,8 @@ mod stream;
 mod table;
 mod table_map;
 mod task;
+#[cfg(test)]
+mod tests;
 mod transaction;
 mod types;
 mod view;

@@ -6,7 +6,7 @@ use connect_api::{Config, Error, Result};
 use serde_json::json;
 
 use super::capture::Capture;
-use super::catalog::{Definition, Name};
+use super::catalog::Name;
 use super::charset::Charset;
 use super::offset::Cursor;
 use super::select::{Order, Select};
@@ -23,20 +23,6 @@ pub(super) fn selection(config: &Config) -> u32 {
     let (lists, mut crc) = (config.properties().iter().filter(|(key, _)| key.ends_with(".list")), flate2::Crc::new());
     lists.for_each(|(key, value)| crc.update(format!("{key}={value}").as_bytes()));
     crc.sum()
-}
-
-/// Writes the tables' DDL to the topic of schema changes.
-pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
-    if capture.settings.config.flag("include.schema.changes") {
-        for name in tables {
-            let Some(Definition { ddl, .. }) = capture.catalog.describe(name).await? else { continue };
-            capture.events.schema_change("CREATE", name, &ddl, &capture.snapshot_source("true"));
-            if capture.is_full() {
-                capture.flush().await?;
-            }
-        }
-    }
-    capture.flush().await
 }
 
 /// A full batch is sent only when another row follows. So the last row is still there when its marker is known.

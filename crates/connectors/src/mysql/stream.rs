@@ -174,7 +174,7 @@ impl<'a> Stream<'a> {
     async fn emit(&mut self, mut transaction: Transaction, is_inherited: bool) -> Result<()> {
         let (changes, mut replay) = (&mut self.changes, transaction.replay(&self.server).await?);
         changes.begin(transaction.is_explicit)?;
-        let (mut index, mut number) = (0, 0);
+        let (mut index, mut number) = (0, 0_u64);
         while let Some(event) = replay.next().await? {
             changes.capture.batch_bytes += event.body.len();
             changes.source.pos = event.pos;
@@ -192,7 +192,12 @@ impl<'a> Stream<'a> {
                 changes.capture.offset.processed.0 -= 1;
             }
         }
-        changes.capture.events.envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
+        let (count, envelopes) = (changes.capture.record_count(), &mut changes.capture.events.envelopes);
+        envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
+        // The offset of Debezium's END record points at the commit.
+        if changes.capture.offset.processed.0 >= number.max(2) - 1 {
+            envelopes.records.truncate(count);
+        }
         Ok(())
     }
 

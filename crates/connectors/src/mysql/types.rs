@@ -83,6 +83,7 @@ impl Codec {
                 Bytes::copy_from_slice(number.to_le_bytes().get(..bits.div_ceil(8))?).into()
             }
             (Cell::Integer(number), SqlType::Integer { .. } | SqlType::Year, kind) => match kind {
+                Type::Int8 => Value::Int8((*number).try_into().ok()?),
                 Type::Int16 => Value::Int16((*number).try_into().ok()?),
                 Type::Int32 => Value::Int32((*number).try_into().ok()?),
                 Type::Int64 => {
@@ -121,6 +122,10 @@ impl Codec {
                 match sql {
                     SqlType::Date => self.unit.date(&date)?,
                     SqlType::DateTime(_) => self.unit.timestamp(&date, *us, 0)?,
+                    // The start of 1970 stands for a zero or for the current time.
+                    SqlType::Timestamp(_) if (date.year, date.month, date.day, *us) == (1970, 1, 1, 0) => {
+                        Unit::Iso.timestamp(&date, 0, 0)?
+                    }
                     SqlType::Timestamp(digits) => Unit::Iso.timestamp(&date, *us, digits)?,
                     _ => return None,
                 }
@@ -163,7 +168,8 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
     let allowed = || Vec::from_iter(column.labels.iter().map(|label| label.replace(',', "\\,"))).join(",");
     match column.sql {
         SqlType::Integer { width, is_unsigned } => match width + usize::from(is_unsigned) {
-            ..=2 => Schema::of(Type::Int16),
+            1 => Schema::of(Type::Int8),
+            2 => Schema::of(Type::Int16),
             3 | 4 => Schema::of(Type::Int32),
             9 if config.text("bigint.unsigned.handling.mode") == "precise" => decimal(20, 0),
             _ => Schema::of(Type::Int64),

@@ -1,0 +1,165 @@
+//! The content of the topic of schema changes: the DDL of a snapshot, and the entries of `tableChanges`.
+
+use connect_api::{Field, Result, Schema, Type, Value};
+
+use super::binlog::{Binlog, Kind};
+use super::capture::Capture;
+use super::catalog::{Column, Definition, Name, SqlType};
+use super::events::Source;
+use super::input::text;
+use super::offset::Position;
+use super::statement::{Query, Statement, classify};
+use super::wire::{identifier, literal};
+use crate::debezium::values::{data, optional, required, structure};
+
+/// How much of the binlog after DDL is searched for later DDL.
+const MAX_LOOKAHEAD_BYTES: u64 = 4 << 20;
+
+/// Writes the statements that create the tables of a snapshot.
+pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
+    if !capture.settings.config.flag("include.schema.changes") {
+        return Ok(());
+    }
+    let [charset, collation] = capture.catalog.wire.row("SELECT @@character_set_server, @@collation_server").await?;
+    let setting = format!("SET character_set_server={charset}, collation_server={collation}");
+    write(capture, &Name::default(), None, &setting).await?;
+    for name in tables {
+        write(capture, name, None, &format!("DROP TABLE IF EXISTS {}", name.sql())).await?;
+    }
+    for group in tables.chunk_by(|first, second| first.database == second.database) {
+        let (database, quoted) = (Name::new(&group[0].database, ""), identifier(&group[0].database));
+        let sql = "SELECT default_character_set_name, default_collation_name FROM information_schema.schemata";
+        let [charset, collation] =
+            capture.catalog.wire.row(&format!("{sql} WHERE schema_name = {}", literal(&database.database))).await?;
+        let create = format!("CREATE DATABASE {quoted} CHARSET {charset} COLLATE {collation}");
+        for ddl in [format!("DROP DATABASE IF EXISTS {quoted}"), create, format!("USE {quoted}")] {
+            write(capture, &database, None, &ddl).await?;
+        }
+        for name in group {
+            if let Some(definition) = capture.catalog.describe(name).await? {
+                write(capture, name, Some(&definition), &definition.ddl).await?;
+            }
+        }
+    }
+    capture.flush().await
+}
+
+async fn write(capture: &mut Capture, name: &Name, created: Option<&Definition>, ddl: &str) -> Result<()> {
+    let source = capture.snapshot_source("true");
+    capture.events.schema_change(created.map_or("DROP", |_| "CREATE"), name, created, ddl, &source);
+    capture.batch_bytes += ddl.len();
+    if capture.is_full() { capture.flush().await } else { Ok(()) }
+}
+
+/// The table as the DDL at `source` has left it. That is its current definition, unless later DDL may have changed it.
+pub(super) async fn definition_after(
+    capture: &mut Capture,
+    name: &Name,
+    source: &Source,
+) -> Result<Option<Definition>> {
+    let definition = capture.describe(name).await?;
+    let end = capture.server.end(&mut capture.catalog.wire).await?;
+    if definition.is_none() || end.file != source.file || end.pos > source.pos + MAX_LOOKAHEAD_BYTES {
+        return Ok(None);
+    }
+    let mut binlog = Binlog::open(&capture.server, 0, &Position::new(&source.file, source.begin), None).await?;
+    while binlog.position.order() < end.order() {
+        let event = Some(binlog.next().await?).filter(|event| event.kind == Kind::Query && event.pos > source.pos);
+        if let Some(query) = event.as_ref().and_then(Query::parse)
+            && let Statement::Ddl(ddl) = classify(&text(&query.sql), &query.database)
+            && ddl.names.iter().any(|it| it.to_string().eq_ignore_ascii_case(&name.to_string()))
+        {
+            return Ok(None);
+        }
+    }
+    Ok(definition)
+}
+
+/// An entry of `tableChanges`, which has this [`schema`].
+pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Option<&Definition>) -> Value {
+    let table = definition.and_then(|Definition { columns, key, collation, .. }| {
+        let table = &schema.fields().last()?.schema;
+        let Type::Array(item) = &table.fields().get(2)?.schema.kind else { return None };
+        let key = key.iter().map(|index| columns[*index].name.as_str().into()).collect();
+        let columns = columns.iter().zip(1..).map(|(it, position)| data(item, column(it, position)).value).collect();
+        Some(data(table, vec![charset(collation), Value::Array(key), Value::Array(columns), Value::Null]).value)
+    });
+    data(schema, vec![action.into(), format!(r#""{}"."{}""#, name.database, name.table).into(), table.into()]).value
+}
+
+fn charset(collation: &str) -> Value {
+    collation.split_once('_').map(|parts| parts.0).into()
+}
+
+fn column(column: &Column, position: i32) -> Vec<Value> {
+    let (base, rest) = column.declared.split_once('(').unwrap_or((&column.declared, ""));
+    let (arguments, suffix) = rest.rsplit_once(')').unwrap_or_default();
+    let name = Value::from([base, suffix].concat().to_uppercase());
+    let mut numbers = arguments.split(',').map(|number| number.parse::<i32>().ok());
+    let (length, scale) = match column.sql {
+        SqlType::Enum => (Some(1), None),
+        SqlType::Set => (Some(2 * column.labels.len() as i32 - 1), None),
+        _ => (numbers.next().flatten(), numbers.next().flatten()),
+    };
+    let labels = column.labels.iter().map(|label| format!("'{}'", label.replace('\'', "''")).into());
+    let is_bit = matches!(column.sql, SqlType::Bit(_));
+    vec![
+        column.name.as_str().into(),
+        jdbc_type(column.sql, base).into(),
+        Value::Null,
+        name.clone(),
+        name,
+        charset(&column.collation),
+        length.into(),
+        scale.into(),
+        position.into(),
+        column.is_optional.into(),
+        column.is_auto_increment.into(),
+        column.is_auto_increment.into(),
+        Value::Null,
+        column.default.as_deref().map(|text| text.trim_matches(|it| is_bit && "b'".contains(it))).into(),
+        if column.labels.is_empty() { Value::Null } else { Value::Array(labels.collect()) },
+    ]
+}
+
+/// The constant in `java.sql.Types`.
+fn jdbc_type(sql: SqlType, name: &str) -> i32 {
+    match (sql, name) {
+        (SqlType::Bit(_), _) => -7,
+        (SqlType::Integer { width: 1, .. }, _) => -6,
+        (SqlType::Integer { width: 2, .. }, _) => 5,
+        (SqlType::Integer { width: 8, .. }, _) => -5,
+        (SqlType::Integer { .. } | SqlType::Year, _) => 4,
+        (SqlType::Decimal { .. }, _) => 3,
+        (SqlType::Float, _) => 6,
+        (SqlType::Double, _) => 8,
+        (_, "char" | "enum" | "set") => 1,
+        (SqlType::Text, _) => 12,
+        (_, "binary") => -2,
+        (_, "varbinary") => -3,
+        (SqlType::Binary, _) => 2004,
+        (_, "date") => 91,
+        (_, "time") => 92,
+        (_, "datetime") => 93,
+        (_, "timestamp") => 2014,
+        _ => 1111,
+    }
+}
+
+pub(super) fn schema() -> Schema {
+    let named = |name: &str, fields| structure(&format!("io.debezium.connector.schema.{name}"), fields);
+    let (text, number) = (|name| optional(name, Type::String), |name| optional(name, Type::Int32));
+    let (flag, texts) =
+        (|name| optional(name, Type::Boolean), |name| optional(name, Type::Array(Schema::of(Type::String))));
+    let column = [
+        &[required("name", Type::String), required("jdbcType", Type::Int32), number("nativeType")][..],
+        &[required("typeName", Type::String), text("typeExpression"), text("charsetName"), number("length")],
+        &[number("scale"), required("position", Type::Int32), flag("optional"), flag("autoIncremented")],
+        &[flag("generated"), text("comment"), text("defaultValueExpression"), texts("enumValues")],
+    ];
+    let columns = required("columns", Type::Array(named("Column", column.concat())));
+    let table =
+        named("Table", vec![text("defaultCharsetName"), texts("primaryKeyColumnNames"), columns, text("comment")]);
+    let [kind, id] = ["type", "id"].map(|name| required(name, Type::String));
+    named("Change", vec![kind, id, Field::new("table", table.with_optional(true))])
+}

@@ -1,0 +1,78 @@
+//! The parsers. The suite `mysql` of `interop/run` tests the connector against real servers.
+
+use std::collections::BTreeSet;
+
+use connect_api::Bytes;
+
+use super::gtid::{Gtid, GtidSet};
+use super::input::Input;
+use super::statement::{Statement, classify};
+use super::table_map::TableMap;
+use super::{json, rows};
+
+fn random(mut state: u64) -> impl FnMut() -> u8 {
+    move || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 56) as u8
+    }
+}
+
+#[test]
+fn statements_name_their_tables() {
+    let cases = [
+        ("/* a */ -- b\n truncate /*!50000 TABLE */ `o``k` . t", "truncate o`k.t"),
+        ("SET STATEMENT x = 'FOR' FOR TRUNCATE žá", "truncate d.žá"),
+        ("INSERT IGNORE INTO a.b SELECT * FROM c", "change a.b"),
+        ("UPDATE a JOIN b SET b.n = 1", "change "),
+        ("DELETE a FROM b a", "change "),
+        ("LOAD DATA INFILE 'TABLE' INTO TABLE t", "change d.t"),
+        ("CREATE TABLE t AS SELECT 1", "change d.t"),
+        ("CREATE TABLE IF NOT EXISTS t (`select` int COMMENT 'it\\'s SELECT')", "CREATE d.t false"),
+        ("ALTER TABLE t RENAME COLUMN a TO b, ADD c int", "ALTER d.t false"),
+        ("ALTER TABLE t DROP PARTITION p", "ALTER d.t true"),
+        ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE u", "ALTER d.t d.u true"),
+        ("RENAME TABLE a TO b, c TO e.a", "ALTER d.a d.b d.c e.a true"),
+        ("DROP DATABASE IF EXISTS e", "DROP e. true"),
+        ("CREATE USER u IDENTIFIED BY 'secret'", ""),
+    ];
+    for (sql, expected) in cases {
+        let found = match classify(sql, "d") {
+            Statement::Truncate(name) => format!("truncate {name}"),
+            Statement::Change(name) => format!("change {}", name.map(|name| name.to_string()).unwrap_or_default()),
+            Statement::Ddl(ddl) => {
+                let names = Vec::from_iter(ddl.names.iter().map(ToString::to_string)).join(" ");
+                format!("{} {names} {}", ddl.action, ddl.changes_rows)
+            }
+            Statement::Other => String::new(),
+        };
+        assert_eq!(found, expected, "{sql}");
+    }
+}
+
+#[test]
+fn gtid_set_has_what_was_added_in_any_order() {
+    let gtid = |byte: u8| Gtid::MySql(([byte & 1; 16], "t".repeat(usize::from(byte & 2))), (byte >> 2).into());
+    let (mut set, mut model) = (GtidSet::default(), BTreeSet::new());
+    for byte in std::iter::repeat_with(random(1)).take(300) {
+        set.add(&gtid(byte));
+        model.insert(byte);
+        assert!((0..=255).all(|byte| set.has(&gtid(byte)) == model.contains(&byte)), "{set}");
+        assert_eq!(GtidSet::parse(&set.to_string()).as_ref(), Some(&set));
+    }
+}
+
+#[test]
+fn corrupt_events_do_not_panic() {
+    let (mut next, mut decoded) = (random(2), 0);
+    for code in (0..=255).cycle().take(50_000) {
+        let bytes: Bytes = (0..next() % 64).map(|_| next() >> (next() % 8)).collect();
+        let map = [&[0; 12][..], &[1, code, 2, next() >> (next() % 8), next() % 16, 0]].concat();
+        TableMap::parse(&[&map[..], &bytes[..]].concat(), true);
+        json::to_text(&bytes);
+        classify(&String::from_utf8_lossy(&bytes), "");
+        let row = TableMap::parse(&map, false)
+            .and_then(|map| rows::read(&map.layouts, &mut Input(&bytes), &bytes, &mut Vec::new()));
+        decoded += usize::from(row.is_some());
+    }
+    assert!(decoded > 1000, "{decoded}");
+}
