@@ -140,7 +140,7 @@ class Graph:
         (call, parameters), submit = self._callable(step, function, kind), self.coroutines.submit
 
         # The result is copied, so this keeps only the part that the step needs.
-        keep = _RESULT_PARTS.get(step, lambda result: result)
+        keep: Callable[[Any], object] = _RESULT_PARTS.get(step, lambda result: result)
 
         async def run(key: object, value: object) -> object:
             return keep(await (call(key, value) if "key" in parameters else call(value)))
