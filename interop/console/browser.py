@@ -59,9 +59,11 @@ class BrowserTest(unittest.TestCase):
 
     def follow(self, name: str) -> None:
         self.page.get_by_role("link", name=name, exact=True).first.click()
+        self.page.wait_for_load_state()
 
     def press(self, name: str) -> None:
         self.page.get_by_role("button", name=name, exact=True).first.click()
+        self.page.wait_for_load_state()
 
     def fill(self, fields: dict[str, str], within: Locator | None = None) -> None:
         for name, value in fields.items():

@@ -137,7 +137,7 @@ class ConsoleTest(BrowserTest):
         self.press("Apply")
         self.assertEqual(dict(parse_qsl(urlsplit(self.page.url).query)),
                          {"since": "2020-01-01 12:00+05:30", "columns": "value.items[*].sku"})
-        time = self.page.locator(".when time").first
+        time = self.page.locator(".when time[data-utc]").first
         local = datetime.fromisoformat(time.get_attribute("data-utc")) + timedelta(hours=5.5)
         expect(time).to_have_text(local.isoformat(" ", "milliseconds"))
 
@@ -152,14 +152,12 @@ class ConsoleTest(BrowserTest):
         self.open_options()
         self.follow("Decode with a Protobuf file")
         chooser, file = self.page.locator("[type=file]"), {"name": "reading.proto", "mimeType": "text/plain"}
-        self.page.wait_for_load_state()
         chooser.set_input_files({**file, "buffer": b" " * 300_000})
         self.see("The upload is larger than 256 KiB.")
         text = "syntax = 'proto3'; message Reading { string room = 1; }"
         chooser.set_input_files({**file, "buffer": text.replace(" ", "\xa0").encode()})
         self.press("Decode")
         self.see("Line 1 of reading.proto has the invisible character U+00A0")
-        self.page.wait_for_load_state()
         chooser.set_input_files({**file, "buffer": text.encode("utf-16")})
         self.press("Decode")
         expect(self.page.locator(".json")).to_contain_text(f'"room": {json.dumps(MARKUP)}')
