@@ -167,6 +167,15 @@ impl Snapshot {
 
     /// Reads only what a plan needs: brokers, disks and replicas. With `topic`, it reads that topic and its settings.
     pub async fn read_layout(admin: &Admin, topic: Option<&str>, style: Style) -> Result<Snapshot, ReadError> {
+        Snapshot::read_layout_with([admin, admin], topic, style).await
+    }
+
+    /// The same with a second client. A broker handles a connection's requests in order, so two are faster.
+    pub async fn read_layout_with(
+        [admin, second]: [&Admin; 2],
+        topic: Option<&str>,
+        style: Style,
+    ) -> Result<Snapshot, ReadError> {
         // The request for the log directories shows which brokers are unreachable.
         let mut snapshot = Snapshot { brokers: list_brokers(admin).await?, ..Snapshot::default() };
         if let Some(topic) = topic {
@@ -175,10 +184,12 @@ impl Snapshot {
             return Ok(snapshot);
         }
         let count = snapshot.count_partitions(&admin.within(PROBE_TIMEOUT)).await;
-        let mut reassignments = admin.list_partition_reassignments(None).await?;
-        let (topics, read) = tokio::join!(admin.describe_all_topics(), snapshot.read_directories(admin, None, style));
-        read?;
-        topics?.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
+        let replicas = async {
+            Ok::<_, ReadError>((admin.list_partition_reassignments(None).await?, admin.describe_all_topics().await?))
+        };
+        let ((mut reassignments, topics), ()) =
+            tokio::try_join!(replicas, snapshot.read_directories(second, None, style))?;
+        topics.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
         snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());
         Ok(snapshot)
     }

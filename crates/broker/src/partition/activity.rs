@@ -23,6 +23,8 @@ pub(crate) struct Activity {
     pub(crate) directories: Notify,
     /// A corrupt segment has been found.
     pub(crate) corruption: Notify,
+    /// Since the start, a replica has been corrupt, has waited for another to compact, or has lacked the object store.
+    pub(crate) has_had_alerts: AtomicBool,
     /// A replica has become tiered.
     pub(crate) tiered: Notify,
     /// Set on a broker with an object store.

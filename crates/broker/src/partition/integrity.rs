@@ -40,6 +40,7 @@ impl Partition {
         let mut integrity = self.integrity.lock();
         if integrity.corrupt.get(&segment).is_none_or(|known| *known < gaps) {
             integrity.corrupt.insert(segment, gaps);
+            self.note_alert();
             self.damaged.store(true, Ordering::Relaxed);
             self.context.activity.corruption.notify_one();
             tracing::error!(partition = %self, segment, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
@@ -70,7 +71,15 @@ impl Partition {
     }
 
     pub(crate) fn set_awaited(&self, awaited: Vec<Awaited>) {
+        if !awaited.is_empty() {
+            self.note_alert();
+        }
         self.integrity.lock().awaited = awaited;
+    }
+
+    /// Makes the health checks examine the partitions of this broker.
+    pub(super) fn note_alert(&self) {
+        self.context.activity.has_had_alerts.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn awaited(&self) -> Vec<Awaited> {

@@ -138,6 +138,9 @@ impl Partition {
             tracing::error!(partition = %self, "the topic has remote.storage.enable=true, but this broker has no object \
                 store: remote records are unavailable and local ones do not expire; set vltava.store.url");
         }
+        if self.context.activity.remote.get().is_none() {
+            self.note_alert();
+        }
         *self.tier().rules.lock() = rules;
         self.tier().changed.notify_one();
         self.announce_log_start();

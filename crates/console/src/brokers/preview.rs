@@ -147,7 +147,8 @@ fn placement(snapshot: &Snapshot, form: &mut Form) -> Placement {
 async fn preview(context: &Context, goal: Goal, mut form: Form) -> Outcome {
     let planning = context.shared::<Planning>();
     let _turn = planning.0.lock().await;
-    let snapshot = Snapshot::read_layout(&context.admin(), goal.topic(), STYLE).await?;
+    let clients = [context.admin(), context.second_admin()?];
+    let snapshot = Snapshot::read_layout_with(clients.each_ref(), goal.topic(), STYLE).await?;
     let planned = make_plan(&goal, snapshot, &mut form).await?;
     let page = Page::new(context, goal, planned, form);
     if page.form.is_valid() { context.page(&page.title, &page) } else { context.rejected(&page.title, &page) }

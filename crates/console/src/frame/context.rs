@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use askama::Template;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
-use vltava_client::{Admin, ClientConfig};
+use vltava_client::{Admin, AdminConfig, ClientConfig};
 use vltava_http::{Body, json_response};
 
 use super::config::ConsoleConfig;
@@ -113,6 +113,22 @@ impl Context {
     pub(crate) fn admin(&self) -> Admin {
         let timeout = self.config().timeout;
         self.session.admin.within(if self.visit.is_get { timeout } else { timeout.max(CHANGE_TIMEOUT) })
+    }
+
+    /// The same with its own connections, for a slow request that must not delay the others.
+    pub(crate) fn second_admin(&self) -> Result<Admin, Error> {
+        #[derive(Default)]
+        struct Second(OnceLock<Admin>);
+
+        let kept = self.of_session::<Second>();
+        let admin = match kept.0.get() {
+            Some(admin) => admin,
+            None => {
+                let admin = Admin::new(AdminConfig::new(self.client_config()))?;
+                kept.0.get_or_init(|| admin)
+            }
+        };
+        Ok(admin.within(self.config().timeout))
     }
 
     /// The settings for a consumer or a producer with the user's credentials.

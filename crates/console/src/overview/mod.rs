@@ -4,16 +4,14 @@ mod graphs;
 pub(crate) mod nodes;
 mod verdict;
 
-use std::sync::OnceLock;
-
 use askama::Template;
 use serde::Serialize;
-use vltava_client::{Admin, AdminConfig, DescribeActivityRequest};
+use vltava_client::DescribeActivityRequest;
 
 use self::graphs::Graphs;
 use self::nodes::{Node, Quorum};
 use self::verdict::Verdict;
-use crate::frame::{Context, Error, Outcome, Route, fmt};
+use crate::frame::{Context, Outcome, Route, fmt};
 use crate::survey::Survey;
 
 /// The most topics with problems that the page examines. The full health check examines all topics.
@@ -37,22 +35,6 @@ struct Overview {
     nodes: Vec<Node>,
 }
 
-#[derive(Default)]
-struct QuorumClient(OnceLock<Admin>);
-
-/// Without a quorum, a broker holds DescribeQuorum and all later requests of its connection. So it gets its own client.
-fn quorum_client(context: &Context) -> Result<Admin, Error> {
-    let kept = context.of_session::<QuorumClient>();
-    let admin = match kept.0.get() {
-        Some(admin) => admin,
-        None => {
-            let admin = Admin::new(AdminConfig::new(context.client_config()))?;
-            kept.0.get_or_init(|| admin)
-        }
-    };
-    Ok(admin.within(context.config().timeout))
-}
-
 async fn overview(context: Context) -> Outcome {
     let request = health::alerts::request(DescribeActivityRequest {
         include_status: true,
@@ -62,7 +44,8 @@ async fn overview(context: Context) -> Outcome {
         limit: MAX_EXAMINED_TOPICS,
         ..Default::default()
     });
-    let admin = quorum_client(&context)?;
+    // Without a quorum, a broker holds DescribeQuorum and all later requests of its connection.
+    let admin = context.second_admin()?;
     let (survey, quorum) = tokio::join!(Survey::take(&context, &request), admin.describe_quorum());
     let survey = survey?;
     if survey.total_failure().is_none() {

@@ -1,6 +1,7 @@
 //! The problems of this broker's logs, for `cluster health`. They travel in a tagged field of the status.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use security::{Operation, Resource};
 use storage::Truncation;
@@ -20,7 +21,7 @@ type Found = BTreeMap<(&'static str, NodeId), Vec<(TopicPartition, String)>>;
 
 pub(super) async fn tags(context: &Context) -> UnknownTags {
     let node = context.node.clone();
-    // Each takes milliseconds with 10,000 partitions, so they run in parallel.
+    // Each can take milliseconds with 10,000 partitions, so they run in parallel.
     let strays = tasks::blocking(move || find_strays(&node));
     let node = context.node.clone();
     let (mut found, has_tiered) = tasks::blocking(move || examine_logs(&node)).await.unwrap_or_default();
@@ -78,7 +79,7 @@ fn find_strays(node: &Node) -> Found {
     found
 }
 
-/// Also returns whether a log is tiered.
+/// Also returns whether a log is tiered, if the broker has no object store.
 fn examine_logs(node: &Node) -> (Found, bool) {
     let (mut found, mut has_tiered, image) = (Found::new(), false, node.cluster.image());
     let mut add = |kind, broker, name: &TopicPartition, path: String| {
@@ -87,7 +88,11 @@ fn examine_logs(node: &Node) -> (Found, bool) {
     for name in node.directories.damaged() {
         add("corrupt-log", NO_NODE, &name, name.to_string());
     }
-    node.broker().partitions.for_each(|partition| {
+    let partitions = &node.broker().partitions;
+    if !partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
+        return (found, false);
+    }
+    partitions.for_each(|partition| {
         has_tiered |= partition.log().is_tiered();
         let name = partition.log().partition();
         if partition.is_damaged() {
