@@ -29,7 +29,8 @@ SOURCES: dict[str, dict[str, Any]] = {
     "default": {"heartbeat.interval.ms": 100},
     "extended": {**formatter("Extended"), **STRINGS, "database": "", "startup.mode": "timestamp",
                  "pipeline": "[{$match: {'ns.db': 'shop'}}]", "change.stream.document.key.as.key": False,
-                 "change.stream.show.expanded.events": True, "change.stream.full.document.before.change": "whenAvailable"},
+                 "change.stream.show.expanded.events": True,
+                 "change.stream.full.document.before.change": "whenAvailable"},
     "simplified": {**formatter("Simplified"), **STRINGS, "topic.separator": "_", "topic.suffix": "s",
                    "topic.namespace.map": r'{"shop.rare": "r", "/shop\\.c.*": "{coll_sep}{db}", "*": "rest"}',
                    "pipeline": '[{"$addFields": {"added": NumberLong(1)}}]', "offset.partition.name": "named"},
@@ -61,6 +62,7 @@ TYPED: list[tuple[dict[str, Any], Any]] = [
     ({"type": "map", "keys": {"type": "string"}, "values": {"type": "int8"}}, {f"key {it}": it for it in range(13)})]
 STRUCT = {"schema": {"type": "struct", "fields": [it | {"field": f"f{at}"} for at, (it, _) in enumerate(TYPED)]},
           "payload": {f"f{at}": it for at, (_, it) in enumerate(TYPED)}}
+VALUES = Generator(0, COMMON + RARE[:3])
 OPERATIONS = [(1, "r"), (2, "c"), (1, "u"), (2, "d")]
 UPDATE = {"updatedFields": {"a.b": 2}, "removedFields": ["c"]}
 TIMES = [1_700_000_000_000, "2024-01-02", "2024-01-03 04:05:06", "2024-01-04T04:05:06.789Z", "2024-01-05T04:05:06+0100"]
@@ -69,10 +71,12 @@ INPUTS: dict[str, tuple[str, list[tuple[bytes, bytes | None]]]] = {
     "rows": ("json", encode(ROWS)),
     "tombstones": ("json", encode([*ROWS, (ROWS[0][0], None)])),
     "struct": ("struct", encode([(STRUCT, STRUCT)])),
-    "text": ("string", [(b"no document", json_util.dumps(Generator(0, COMMON + RARE[:3]).every_value(str(at)), json_options=it).encode())
+    "text": ("string", [(b"no document", json_util.dumps(VALUES.every_value(str(at)), json_options=it).encode())
                         for at, it in enumerate([json_util.CANONICAL_JSON_OPTIONS, json_util.RELAXED_JSON_OPTIONS])]),
-    "table": ("json", encode([({"zone": 1, "id": key}, {"op": op, "after": {"id": key, "v": op}}) for key, op in OPERATIONS])),
-    "debezium": ("json", encode([({"id": str(key)}, {"op": op, "after": json.dumps({"_id": key, "v": op})}) for key, op in OPERATIONS])),
+    "table": ("json", encode([({"zone": 1, "id": key}, {"op": op, "after": {"id": key, "v": op}})
+                              for key, op in OPERATIONS])),
+    "debezium": ("json", encode([({"id": str(key)}, {"op": op, "after": json.dumps({"_id": key, "v": op})})
+                                 for key, op in OPERATIONS])),
     "events": ("string", encode([({}, {"documentKey": {"_id": 1}, **it}) for it in list[dict[str, Any]]([
         {"operationType": "insert", "fullDocument": {"_id": 1, "a": {"b": 1}, "c": 1}},
         {"operationType": "update", "updateDescription": UPDATE}, {"operationType": "drop"}])])),
@@ -106,7 +110,8 @@ SINKS: dict[str, tuple[str, dict[str, Any]]] = {
     "full-key": ("tombstones", ids("FullKey") | DELETES),
     "merged": ("tombstones", ids("ProvidedInKey") | model("UpdateOneDefault") | DELETES),
     "uuid": ("rows", ids("UuidProvidedInKey") | model("UpdateOneTimestamps")),
-    "position": ("rows", ids("KafkaMetaData") | model("InsertOneDefault") | chain("KafkaMetaAdder", "NullFieldValueRemover")),
+    "position": ("rows", ids("KafkaMetaData") | model("InsertOneDefault")
+                 | chain("KafkaMetaAdder", "NullFieldValueRemover")),
     "business": ("rows", ids("PartialValue", "name,home.city") | model("ReplaceOneBusinessKey")),
     "tenants": ("tombstones", ids("PartialKey", "tenant.id") | model("UpdateOneBusinessKeyTimestamp") | DELETES
                 | model("DeleteOneTombstoneBusinessKey", "delete.")),

@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from pymongo.errors import PyMongoError
+from servers import HERE, CheckError, Node, Worker, wait_for
+from topics import Reader, create_topic, expect
 
 from mongo_server import (
     COMMON,
@@ -34,8 +36,6 @@ from mongo_server import (
     replica_set,
     stop,
 )
-from servers import HERE, CheckError, Node, Worker, wait_for
-from topics import Reader, create_topic, expect
 
 IS_LONG = os.environ.get("LONG") == "true"
 SEED = int(os.environ.get("SEED") or 1)
@@ -74,7 +74,7 @@ class Rig:
         except CheckError as error:
             different = set(expected) ^ set(self.mongo.dump("copy", name))
             statuses = self.worker.call("GET", "/connectors?expand=status")
-            raise CheckError(f"{error}, seed {SEED}: {str(different):.2000} {statuses}") from None
+            raise CheckError(f"{error}, seed {SEED}: {different!s:.2000} {statuses}") from None
 
     def values(self, topic: str, count: int) -> list[bytes]:
         with Reader(self.node, topic) as reader:
@@ -117,7 +117,8 @@ def copy_equals_the_source_under_kills(rig: Rig) -> None:
     orders.insert_one(generator.every_value("copied"))
     generator.changes(orders, 30)
     create_topic(rig.node, "mongo.shop.orders", 3)
-    for text in re.findall(r"```json\n(.*?)```", (HERE.parent.parent / "docs/connectors/mongodb.md").read_text(), re.S):
+    page = (HERE.parent.parent / "docs/connectors/mongodb.md").read_text()
+    for text in re.findall(r"```json\n(.*?)```", page, re.DOTALL):
         example = json.loads(text)
         rig.worker.create(example["name"], example["config"] | {"connection.uri": rig.mongo.uri})
     rig.source("json", "orders", COPY)
@@ -193,7 +194,8 @@ def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:
     rig.worker.call("PATCH", "/connectors/bad-sink/config", tolerant)
     wait_for("the valid documents", lambda: rig.mongo.client.copy.bad.distinct("_id") == [1, 4])
     first, second = rig.values("queue", 2)
-    expect(b"\xff" in bytes.fromhex(first.decode()) and json.loads(second)["documentKey"] == {"_id": 3}, "wrong letters")
+    expect(b"\xff" in bytes.fromhex(first.decode()) and json.loads(second)["documentKey"] == {"_id": 3},
+           "wrong letters")
 
 
 def retry_does_not_duplicate_documents(rig: Rig) -> None:
@@ -261,7 +263,8 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
     subprocess.run(["sh", "-ec", script], cwd=folder, check=True, capture_output=True)
     with Mongod(folder, "secured", "--auth", "--tlsMode=requireTLS", "--tlsCertificateKeyFile=db.pem",
                 "--tlsCAFile=ca.pem") as server:
-        address, files = f"{server.address}/?tls=true", f"&tlsCAFile={folder}/ca.pem&tlsCertificateKeyFile={folder}/db.pem"
+        address = f"{server.address}/?tls=true"
+        files = f"&tlsCAFile={folder}/ca.pem&tlsCertificateKeyFile={folder}/db.pem"
         with connect(f"mongodb://{address}{files}") as client:
             client.admin.command("createUser", "app", pwd="hunter2", roles=["root"])
         stores = {"connection.ssl.truststore": "ca.pem", "connection.ssl.keystore": "db.p12",
@@ -273,14 +276,16 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
             ("Sink", f"app:hunter2@{address}&serverSelectionTimeoutMS=3000", {}, "UnknownIssuer"),
             ("Source", f"app:hunter2@{address}", stores, "rs.initiate()"),
         ]:
-            config = rig.mongo.connector(kind, "a") | keys | {"name": "a", "topics": "a", "connection.uri": f"mongodb://{uri}"}
+            config = rig.mongo.connector(kind, "a") | keys | {"name": "a", "topics": "a",
+                                                              "connection.uri": f"mongodb://{uri}"}
             result = rig.worker.call("PUT", f"/connector-plugins/Mongo{kind}Connector/config/validate", config)
             errors = [error for it in result["configs"] for error in it["value"]["errors"]]
             expect(problem in json.dumps(result) and "hunter" not in str(errors), f"{uri}: {errors}")
 
 
 CHECKS = [copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
-          stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue, retry_does_not_duplicate_documents,
+          stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue,
+          retry_does_not_duplicate_documents,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]
 

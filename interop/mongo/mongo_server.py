@@ -13,7 +13,6 @@ import bson
 import pymongo
 from bson.raw_bson import RawBSONDocument
 from pymongo.errors import PyMongoError
-
 from servers import HERE, Server, Worker, wait_for
 from topics import expect
 
@@ -24,9 +23,11 @@ PACKAGE = "com.mongodb.kafka.connect"
 STRINGS = {f"{part}.converter": "org.apache.kafka.connect.storage.StringConverter" for part in ("key", "value")}
 # Values that every format and an inferred schema can carry.
 COMMON = [
-    None, True, 0, -2**31, 2**31 - 1, bson.Int64(1), -2**63, 2**63 - 1, 0.0, -0.0, 0.1, 1e7, 1e-4, 1.7976931348623157e308,
+    None, True, 0, -2**31, 2**31 - 1, bson.Int64(1), -2**63, 2**63 - 1, 0.0, -0.0, 0.1, 1e7, 1e-4,
+    1.7976931348623157e308,
     "", "a\"\\/\b\f\n\r\t\0\x0b\x7f", "žluťoučký 日本ー e\u0301 \u00a0\u00ad\u2028\ufeff😀", b"", b"\0\xff",
-    bson.Binary(b"0123456789abcdef", 4), bson.Binary(b"old", 2), bson.Binary(b"x", 0xAB), bson.ObjectId(b"0123456789ab"),
+    bson.Binary(b"0123456789abcdef", 4), bson.Binary(b"old", 2), bson.Binary(b"x", 0xAB),
+    bson.ObjectId(b"0123456789ab"),
     *map(bson.DatetimeMS, [0, -1, 1_700_000_000_120, 253_402_300_800_000, -2**63, 2**63 - 1]),
     *map(bson.Decimal128, ["0", "1.50", "-1E+3", "1E-10", "9" * 34]), bson.Timestamp(1_700_000, 7),
     bson.Regex("^a/\"b", "im"), bson.Code("f()"), bson.Code("g()", {"a": 1}), bson.MinKey(), bson.MaxKey(), [], {},

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import bson
 from bson import json_util
-
-from mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
 from servers import ApacheWorker, Node, Worker, wait_for
 from speed import APACHE_JVM, FLAT, cpu_seconds, megabytes
 from topics import command, consumer, create_topic, expect, position
+
+from mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
 
 DOCUMENTS = int(300_000 * float(os.environ.get("CONNECT_SPEED_SCALE") or 1))
 SIZES = {"small": DOCUMENTS // 10, "large": DOCUMENTS}
@@ -29,7 +29,8 @@ class Bench:
         amounts = [bson.Decimal128(f"{it}.25") for it in range(1000)]
         for collection, count in SIZES.items():
             mongo.client.bench[collection].insert_many(
-                {"name": f"name {it}", "email": f"user{it}@example.com", "amount": amounts[it % 1000], "active": it % 2 == 0,
+                {"name": f"name {it}", "email": f"user{it}@example.com", "amount": amounts[it % 1000],
+                 "active": it % 2 == 0,
                  "created": bson.DatetimeMS(1_700_000_000_000 + it), "address": {"city": "Praha", "zip": it % 99_999},
                  "tags": ["new", "web"]} for it in range(count))
 
@@ -71,12 +72,14 @@ def main() -> None:
             for mode in [*MODES, *MODES]:
                 bench.rate(worker, mode, "small")
             few, ours = megabytes(worker, "VmHWM"), bench.measure(worker)
-        settings = {**STRINGS, "plugin.path": PLUGINS, "plugin.discovery": "only_scan", "offset.flush.interval.ms": 60_000}
+        settings = {**STRINGS, "plugin.path": PLUGINS, "plugin.discovery": "only_scan",
+                    "offset.flush.interval.ms": 60_000}
         with ApacheWorker(node.folder, node, "apache", settings, flags=APACHE_JVM) as worker:
             theirs = bench.measure(worker)
     print("| Benchmark | mongo-kafka 2.0.1 | Vltava | Ratio | Target |\n|---|--:|--:|--:|--:|")
     for mode, title in MODES.items():
-        print(f"| {title} per CPU second | {theirs[mode]:,.0f} | {ours[mode]:,.0f} | {ours[mode] / theirs[mode]:.1f}x | 3x |")
+        ratio = ours[mode] / theirs[mode]
+        print(f"| {title} per CPU second | {theirs[mode]:,.0f} | {ours[mode]:,.0f} | {ratio:.1f}x | 3x |")
     peak, many = theirs["memory"], ours["memory"]
     print(f"| MongoDB source, peak memory, MB | {peak:,.0f} | {many:,.0f} | {peak / many:.1f}x | 10x |\n")
     print(f"Vltava's peak is {few:.0f} MB for {SIZES['small']:,} documents and {many:.0f} MB for {DOCUMENTS:,}: "
