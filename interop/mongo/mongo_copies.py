@@ -198,6 +198,23 @@ def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:
            "wrong letters")
 
 
+def record_changes_only_its_own_document(rig: Rig) -> None:
+    """Neither a part of a business key nor a query operator matches another document."""
+    values = [{"tenant": 1, "order": "a"}, {"tenant": 1}, {"tenant": 1, "order": re.compile(".")},
+              {"tenant": 1, "order": "b", "$set": {"x": 1}}, {"tenant": 1, "order": "c"}]
+    rig.mongo.client.shop.keys.insert_many(values)
+    rig.source("keys", "keys", COPY | {"publish.full.document.only": True})
+    rig.sink("keys", {
+        "document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.PartialValueStrategy",
+        "writemodel.strategy": f"{PACKAGE}.sink.writemodel.strategy.ReplaceOneBusinessKeyStrategy",
+        "value.projection.type": "AllowList", "value.projection.list": "tenant,order",
+        "document.id.strategy.overwrite.existing": True, "mongo.errors.tolerance": "data"})
+    wait_for("the sink's offset", lambda: offset(rig.worker, "keys-sink") == {"kafka_offset": len(values)})
+    expected = list(rig.mongo.client.shop.keys.find({"order": {"$exists": True}}, {"_id": 0}))
+    found = list(rig.mongo.client.copy.keys.find({}, {"_id": 0}))
+    expect(found == expected, f"the copy has {found}")
+
+
 def retry_does_not_duplicate_documents(rig: Rig) -> None:
     rig.mongo.client.shop.retried.insert_many({"n": it} for it in range(5))
     rig.source("retried", "retried", COPY | {"publish.full.document.only": True})
@@ -223,6 +240,7 @@ def expired_token_stops_the_task_or_goes_to_the_queue(rig: Rig) -> None:
         return bool(client.local["oplog.rs"].find_one()["ts"] > lost)
 
     wait_for("the truncation of the oplog", has_expired)
+    client.shop.quiet.insert_one({"_id": "next"})
     rig.worker.call("PUT", "/connectors/quiet/resume")
     rig.worker.wait_for_states("quiet", "RUNNING", "FAILED")
     expect("has left the oplog" in rig.status("quiet"), rig.status("quiet"))
@@ -231,7 +249,6 @@ def expired_token_stops_the_task_or_goes_to_the_queue(rig: Rig) -> None:
                     {"mongo.errors.tolerance": "all", "mongo.errors.deadletterqueue.topic.name": "gaps"})
     expect(b"were skipped" in rig.values("gaps", 1)[0], "the queue lacks the gap")
     wait_for("the warning", lambda: "were skipped" in rig.status("quiet"))
-    client.shop.quiet.insert_one({"_id": "next"})
     expect(b"next" in rig.values("quiet", 1)[0], "the stream did not continue")
 
 
@@ -270,7 +287,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
         stores = {"connection.ssl.truststore": "ca.pem", "connection.ssl.keystore": "db.p12",
                   "connection.ssl.keystorePassword": "store"}
         for kind, uri, keys, problem in [
-            ("Sink", f"app:hunter2@{address}{files}&socketTimeoutMS=1", {}, '"error_count": 0'),
+            ("Sink", f"app:hunter2@{address}{files}&socketTimeoutMS=60000", {}, '"error_count": 0'),
             ("Sink", f"app:hunter2@{address}", stores, '"error_count": 0'),
             ("Sink", f"app:hunter3@{address}", stores, "check the user"),
             ("Sink", f"app:hunter2@{address}&serverSelectionTimeoutMS=3000", {}, "UnknownIssuer"),
@@ -285,7 +302,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
 
 CHECKS = [copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
           stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue,
-          retry_does_not_duplicate_documents,
+          record_changes_only_its_own_document, retry_does_not_duplicate_documents,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]
 

@@ -22,7 +22,7 @@ PLUGINS = HERE.parent / ".cache/mongo-kafka-2.0.1"
 PACKAGE = "com.mongodb.kafka.connect"
 STRINGS = {f"{part}.converter": "org.apache.kafka.connect.storage.StringConverter" for part in ("key", "value")}
 # Values that every format and an inferred schema can carry.
-COMMON = [
+COMMON: list[Any] = [
     None, True, 0, -2**31, 2**31 - 1, bson.Int64(1), -2**63, 2**63 - 1, 0.0, -0.0, 0.1, 1e7, 1e-4,
     1.7976931348623157e308,
     "", "a\"\\/\b\f\n\r\t\0\x0b\x7f", "žluťoučký 日本ー e\u0301 \u00a0\u00ad\u2028\ufeff😀", b"", b"\0\xff",
@@ -95,7 +95,7 @@ class ReplicaSet:
 @contextlib.contextmanager
 def replica_set(folder: Path, name: str, count: int = 1, oplog_megabytes: int = 1000) -> Iterator[ReplicaSet]:
     with contextlib.ExitStack() as stack:
-        options = ["--replSet=rs0", f"--oplogSize={oplog_megabytes}"]
+        options = ["--replSet=rs0", f"--oplogSize={oplog_megabytes}", "--setParameter=oplogTruncationCheckPeriodSeconds=1"]
         mongo = ReplicaSet([stack.enter_context(Mongod(folder, f"{name}-{it}", *options)) for it in range(count)])
         with mongo.client:
             yield mongo

@@ -70,11 +70,13 @@ pub(super) struct ExactlyOnce {
     open: Option<Transaction>,
     /// A transaction has begun and is not known to have ended.
     needs_abort: bool,
+    /// No batch has arrived yet.
+    is_new: bool,
 }
 
 impl ExactlyOnce {
     pub fn new(start: &Start, shared: Shared) -> ExactlyOnce {
-        ExactlyOnce { boundary: Boundary::of(start), shared, open: None, needs_abort: false }
+        ExactlyOnce { boundary: Boundary::of(start), shared, open: None, needs_abort: false, is_new: true }
     }
 
     /// Whether a transaction is open that only the connector may end.
@@ -121,7 +123,9 @@ impl ExactlyOnce {
             // Offsets without records, such as a heartbeat's, must not leave a transaction open.
             Boundary::Connector => sent.ends_transaction || open.records == 0,
         };
-        if is_due {
+        // After a crash without its starting position, a task would start at a later one.
+        let is_start = std::mem::take(&mut self.is_new) && open.records == 0 && sent.ticket.is_some();
+        if is_due || is_start {
             return self.commit().await;
         }
         open.unflushed_bytes += sent.bytes;

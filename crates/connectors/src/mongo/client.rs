@@ -12,7 +12,8 @@ use futures_util::future::BoxFuture;
 use mongodb::bson::{Document, RawDocumentBuf, doc};
 use mongodb::error::ErrorKind as Cause;
 use mongodb::options::{
-    AuthMechanism, ClientOptions, RunCursorCommandOptions, ServerAddress, ServerApi, ServerApiVersion, Tls, TlsOptions,
+    AuthMechanism, ClientOptions, ConnectionString, RunCursorCommandOptions, ServerAddress, ServerApi,
+    ServerApiVersion, Tls, TlsOptions,
 };
 use mongodb::raw_batch_cursor::RawBatchCursor;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -25,15 +26,8 @@ const TRUST_STORE: &str = "connection.ssl.truststore";
 const KEY_STORE: &str = "connection.ssl.keystore";
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Options of the Java driver that only tune it.
-const IGNORED_OPTIONS: [&str; 7] = [
-    "sockettimeoutms",
-    "maxlifetimems",
-    "waitqueuemultiple",
-    "streamtype",
-    "safe",
-    "compressors",
-    "zlibcompressionlevel",
-];
+const IGNORED_OPTIONS: [&str; 6] =
+    ["maxlifetimems", "waitqueuemultiple", "streamtype", "safe", "compressors", "zlibcompressionlevel"];
 /// The codes of elections, shutdowns, timeouts, lost cursors and moved chunks.
 const TRANSIENT_CODES: [i32; 27] = [
     6, 7, 24, 43, 50, 63, 64, 89, 91, 112, 133, 134, 136, 150, 175, 189, 234, 237, 262, 9001, 10107, 11600, 11601,
@@ -74,18 +68,32 @@ pub(super) fn ineffective_keys(config: &Config) -> Vec<ConfigError> {
     Vec::from_iter((!ignored.is_empty()).then_some(warning))
 }
 
-#[derive(Clone)]
-pub(super) struct Client(pub mongodb::Client);
+#[derive(PartialEq)]
+pub(super) enum Topology {
+    Standalone,
+    ReplicaSet,
+    Sharded,
+}
+
+pub(super) struct Client {
+    pub driver: mongodb::Client,
+    /// The URI's `socketTimeoutMS`, which the driver lacks.
+    timeout: Duration,
+}
 
 impl Client {
     /// The first command connects.
     pub(super) async fn new(context: &ConnectorContext) -> Result<Client> {
-        Client::with_options(context, ClientOptions::parse(split_options(&context.config).0).await.map_err(failure)?)
-            .await
+        Client::with_selection_timeout(context, None).await
     }
 
-    async fn with_options(context: &ConnectorContext, mut options: ClientOptions) -> Result<Client> {
+    async fn with_selection_timeout(context: &ConnectorContext, default: Option<Duration>) -> Result<Client> {
         let config = &context.config;
+        let mut uri = ConnectionString::parse(split_options(config).0).map_err(failure)?;
+        #[allow(deprecated, reason = "the driver parses this option only to reject it")]
+        let timeout = uri.socket_timeout.take().filter(|it| !it.is_zero()).unwrap_or(Duration::MAX);
+        let mut options = ClientOptions::parse(uri).await.map_err(failure)?;
+        options.server_selection_timeout = options.server_selection_timeout.or(default);
         // Sockets and the token files of OIDC would escape the worker's check of paths.
         let mechanism = options.credential.as_ref().and_then(|it| it.mechanism.as_ref());
         if mechanism == Some(&AuthMechanism::MongoDbOidc) {
@@ -106,40 +114,44 @@ impl Client {
             }
             _ => Vec::new(),
         };
-        mongodb::Client::with_options(options).map(Client).map_err(failure)
+        Ok(Client { driver: mongodb::Client::with_options(options).map_err(failure)?, timeout })
     }
 
-    /// Connects and authenticates, and returns [`Client::is_replicated`].
-    pub(super) async fn check(context: &ConnectorContext) -> Result<bool, ConfigError> {
-        let hello = async {
-            let mut options = ClientOptions::parse(split_options(&context.config).0).await.map_err(failure)?;
-            options.server_selection_timeout.get_or_insert(VALIDATION_TIMEOUT);
-            Client::with_options(context, options).await?.is_replicated().await
-        };
+    /// Connects and authenticates.
+    pub(super) async fn check(context: &ConnectorContext) -> Result<Topology, ConfigError> {
+        let hello = async { Client::with_selection_timeout(context, Some(VALIDATION_TIMEOUT)).await?.topology().await };
         let hello = tokio::time::timeout(2 * VALIDATION_TIMEOUT, hello).await;
         hello.unwrap_or_else(|_| Err(Error::failed("MongoDB does not respond"))).map_err(|it| ConfigError::new(URI, it))
     }
 
-    /// Whether the server is a replica set or a sharded cluster.
-    pub(super) async fn is_replicated(&self) -> Result<bool> {
+    /// Limits the wait for a response.
+    pub(super) async fn within<T>(&self, request: impl Future<Output = DriverResult<T>>) -> DriverResult<T> {
+        tokio::time::timeout(self.timeout, request).await.map_err(std::io::Error::from)?
+    }
+
+    pub(super) async fn topology(&self) -> Result<Topology> {
         let hello = self.command("admin", super::encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
-        Ok(hello.get_str("setName").is_ok() || hello.get_str("msg").is_ok())
+        Ok(match (hello.get_str("setName"), hello.get_str("msg")) {
+            (Ok(_), _) => Topology::ReplicaSet,
+            (_, Ok(_)) => Topology::Sharded,
+            _ => Topology::Standalone,
+        })
     }
 
     /// Runs a command on the primary.
     pub(super) fn command<'a>(
-        &self,
+        &'a self,
         database: &str,
         body: RawDocumentBuf,
         session: Option<&'a mut mongodb::ClientSession>,
     ) -> BoxFuture<'a, DriverResult<RawDocumentBuf>> {
-        let database = self.0.database(database);
+        let database = self.driver.database(database);
         Box::pin(async move {
             let mut command = database.run_raw_command(body);
             if let Some(session) = session {
                 command = command.session(session);
             }
-            command.as_raw().await
+            self.within(command.as_raw()).await
         })
     }
 
@@ -150,11 +162,12 @@ impl Client {
         body: Document,
         batch_size: u32,
         wait: Option<Duration>,
-    ) -> BoxFuture<'static, DriverResult<RawBatchCursor>> {
-        let (database, mut options) = (self.0.database(database), RunCursorCommandOptions::default());
-        options.selection_criteria = self.0.selection_criteria().filter(|_| body.contains_key("aggregate")).cloned();
+    ) -> BoxFuture<'_, DriverResult<RawBatchCursor>> {
+        let (database, mut options) = (self.driver.database(database), RunCursorCommandOptions::default());
+        options.selection_criteria =
+            self.driver.selection_criteria().filter(|_| body.contains_key("aggregate")).cloned();
         (options.batch_size, options.max_time) = (Some(batch_size), wait);
-        Box::pin(async move { database.run_cursor_command(body).with_options(options).batch().await })
+        Box::pin(async move { self.within(database.run_cursor_command(body).with_options(options).batch()).await })
     }
 }
 

@@ -45,9 +45,11 @@ impl Fences {
             it.alias.clone_from(alias);
             return Ok(());
         }
+        // A commit fails if the partition has a newer owner, whose alias must stay.
+        writer.host.commit(start.clone()).await?;
         it.alias = self.replace(&writer.server, &key.0, &key.1).await?;
         if it.alias.is_some() {
-            // This fails if the partition has a newer owner. One that comes later removes the alias.
+            // An owner that comes after this commit removes the alias.
             writer.host.commit(start.clone()).await?;
         } else {
             check_gc_deletes(&writer.server, &key.1).await?;
@@ -85,7 +87,8 @@ impl Fences {
     }
 }
 
-/// For an index without an alias: warns about a short `index.gc_deletes`, and fails once a request may be late.
+/// For an index without an alias: warns about a short `index.gc_deletes`. Once a request may be late, it raises
+/// that setting or fails.
 async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
     let is_long = |it: &serde_json::Value| {
@@ -98,10 +101,14 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
         "a late request could restore a deleted document of {index}, because the sink cannot write through an alias. \
          Grant `manage` and `write` on `{index}*`, or set `index.gc_deletes` to 1h or more"
     );
-    if server.requests_in_doubt() > 0 {
+    let raise = json!({"gc_deletes": format!("{MIN_GC_DELETES_MS}ms")}).to_string();
+    if server.requests_in_doubt() == 0 {
+        server.config.warnings().warn(NULLS, message);
+    } else if server.call(Method::PUT, &[index, "_settings"], raise.into()).await?.is_success() {
+        server.config.warnings().warn("read.timeout.ms", format_args!("raised `index.gc_deletes` of {index} to 1h"));
+    } else {
         return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
     }
-    server.config.warnings().warn(NULLS, message);
     Ok(())
 }
 

@@ -147,7 +147,9 @@ impl Server {
             }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
             let may_still_run = match &outcome {
-                Ok(response) => matches!(response.status, 408 | 500..),
+                Ok(response) => {
+                    matches!(response.status, 502 | 504) || (response.status >= 500 && response.error_type().is_empty())
+                }
                 Err(error) => !matches!(error, http_client::Error::Request(error) if error.is_connect()),
             };
             if may_still_run && path == ["_bulk"] {

@@ -130,11 +130,11 @@ async fn index_equals_the_topic_for_many_seeds() {
 }
 
 /// It responds to the first bulk request with 504, and keeps its body in `held`.
-async fn delaying_proxy(server: OpenSearch, held: Arc<Mutex<Option<String>>>, allows_aliases: bool) -> String {
+async fn delaying_proxy(server: OpenSearch, held: Arc<Mutex<Option<String>>>, may_manage: bool) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let router = axum::Router::new().fallback(move |method: Method, uri: Uri, body: String| async move {
-        if uri.path() == "/_aliases" && !allows_aliases {
+        if (uri.path() == "/_aliases" || method == Method::PUT) && !may_manage {
             return (StatusCode::FORBIDDEN, String::new());
         } else if body.starts_with(r#"{"index""#) && held.lock().unwrap().is_none() {
             *held.lock().unwrap() = Some(body);
@@ -174,6 +174,11 @@ async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
         let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), false).await, &[]).await;
         assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
     }
+    server.call(Method::PUT, "/behind", json!({"aliases": {"front": {}}})).await;
+    let batch = batch.map(|it| record("front", it.origin.offset, it.record.key, it.record.value));
+    task(&delaying_proxy(server.clone(), Arc::default(), true).await, &[]).await.1.put(&batch).await.unwrap();
+    let settings = server.call(Method::GET, "/behind/_settings", Value::Null).await;
+    assert_eq!(settings["behind"]["settings"]["index"]["gc_deletes"], "3600000ms");
 }
 
 #[tokio::test]

@@ -33,11 +33,13 @@ pub(crate) fn to_text<'a>(value: impl Into<RawBsonRef<'a>>, style: Style) -> Res
 pub(crate) struct Writer {
     style: Style,
     out: Vec<u8>,
+    /// It has written a stored field, such as `$date`, that a reader may take for a type.
+    pub is_ambiguous: bool,
 }
 
 impl Writer {
     pub(crate) fn new(style: Style) -> Writer {
-        Writer { style, out: Vec::new() }
+        Writer { style, out: Vec::new(), is_ambiguous: false }
     }
 
     pub(crate) fn text(&mut self, value: RawBsonRef<'_>) -> Result<&str> {
@@ -70,6 +72,7 @@ impl Writer {
         self.raw("{");
         for (index, member) in document.iter().enumerate() {
             let (name, value) = member.map_err(Error::data)?;
+            self.is_ambiguous |= index == 0 && name.as_str().starts_with('$') && name.as_str() != "$ref";
             self.separate(index).string(name.as_str()).raw(": ").value(value, depth + 1)?;
         }
         Ok(self.raw("}"))

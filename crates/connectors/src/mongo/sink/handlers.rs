@@ -152,7 +152,7 @@ fn row(operation: &str, columns: Document, mut event: Document) -> Result<Write>
         "c" => Err(Error::data("the row's key has changed, and a TOAST value is missing; set REPLICA IDENTITY FULL")),
         _ => {
             retain(&mut after, &|_, value| !is_unavailable(value));
-            Write::update(key, doc! {"$set": after}, true)
+            Write::update(key, vec![doc! {"$replaceWith": {"$mergeObjects": ["$$ROOT", {"$literal": after}]}}], true)
         }
     }
 }

@@ -16,6 +16,17 @@ impl Projection {
         Projection { allows: !kind.starts_with('B'), paths }
     }
 
+    /// A path that the allow list names without a wildcard, and that `document` lacks.
+    pub(super) fn missing(&self, document: &Document) -> Option<String> {
+        fn has(document: &Document, path: &[String]) -> bool {
+            path.split_first().is_none_or(|(first, rest)| match document.get(first) {
+                Some(Bson::Document(inner)) => has(inner, rest),
+                value => value.is_some() || first.contains('*'),
+            })
+        }
+        self.paths.iter().find(|path| self.allows && !has(document, path)).map(|path| path.join("."))
+    }
+
     pub(super) fn apply(&self, document: &mut Document) {
         match self.allows {
             true => allow(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))),

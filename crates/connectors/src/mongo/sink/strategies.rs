@@ -1,11 +1,11 @@
 //! The write model strategies, for records that are documents.
 
-use connect_api::{Config, ConfigError, Error, Result};
+use connect_api::{Config, ConfigError, Error, Result, Warnings};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::documents::{Documents, Side};
 use super::ids::Ids;
-use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, STRATEGY, TIME_FIELD};
+use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, OVERWRITES, STRATEGY, TIME_FIELD};
 use super::processors::Processor;
 use super::writes::Write;
 use crate::mongo::{ID, simple_name};
@@ -33,6 +33,7 @@ pub(super) struct Strategy {
     class: String,
     deletes: bool,
     deletes_by_fields: bool,
+    warnings: Warnings,
 }
 
 impl Strategy {
@@ -48,11 +49,25 @@ impl Strategy {
         }
         // A document that was written by its business key does not have that key as its `_id`.
         let deletes_by_fields = config.get(DELETE_STRATEGY).unwrap_or(class).contains("BusinessKey");
-        Ok(Strategy { ids, chain: Processor::chain(config)?, class: class.to_owned(), deletes, deletes_by_fields })
+        Ok(Strategy {
+            ids,
+            chain: Processor::chain(config)?,
+            class: class.to_owned(),
+            deletes,
+            deletes_by_fields,
+            warnings: config.warnings().clone(),
+        })
     }
 
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
         self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
+        if self.deletes
+            && let Some(id) = documents.get(Side::Value)?.and_then(|it| it.get(ID).cloned())
+            && self.ids.make(documents).ok() != Some(id)
+        {
+            self.warnings
+                .warn(OVERWRITES, "a value's `_id` differs from its key's, so its tombstone may miss it; set this key");
+        }
         match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
             (None, _) if self.deletes => Write::delete(self.key(self.ids.make(documents)?, self.deletes_by_fields)?),
             (None, _) => Err(Error::data(format!("the value is null; set `{DELETES}=true`, or filter out tombstones"))),
@@ -74,6 +89,9 @@ impl Strategy {
         let id =
             value.remove(ID).ok_or_else(|| Error::data("a post processor has removed `_id`; keep it in the list"))?;
         let key = self.key(id, self.class.contains("BusinessKey"))?;
+        if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
+            self.warnings.warn(STRATEGY, "a field whose name has a dot was written as a path");
+        }
         if self.class.starts_with("Delete") {
             Write::delete(key)
         } else if self.class.contains("Timestamp") {
@@ -89,10 +107,14 @@ impl Strategy {
 
     /// The fields that identify the document: `_id`, or the id's own fields for a business key.
     fn key(&self, id: Bson, is_business_key: bool) -> Result<Document> {
-        match id {
-            id if !is_business_key => Ok(doc! {"_id": id}),
-            Bson::Document(fields) if matches!(self.ids, Ids::Fields(_, Some(_))) => Ok(flatten(fields, "")),
-            Bson::Document(fields) => Ok(fields),
+        match (id, &self.ids) {
+            (id, _) if !is_business_key => Ok(doc! {"_id": id}),
+            // A part of a key would match other documents.
+            (Bson::Document(fields), Ids::Fields(_, Some(projection))) => match projection.missing(&fields) {
+                Some(path) => Err(Error::data(format!("the record lacks the field `{path}` of its business key"))),
+                None => Ok(flatten(fields, "")),
+            },
+            (Bson::Document(fields), _) => Ok(fields),
             _ => Err(Error::data(format!("a business key must be a document; check `{ID_STRATEGY}`"))),
         }
     }

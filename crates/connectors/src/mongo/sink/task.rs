@@ -16,7 +16,7 @@ use super::keys::TIME_FIELD;
 use super::route::{Route, Routes};
 use super::timeseries;
 use super::writes::{INSERT, UPDATE, Write};
-use crate::mongo::client::{self, Client, URI, failure};
+use crate::mongo::client::{self, Client, Topology, URI, failure};
 use crate::mongo::{ID, Namespace, TOLERANCE, encode, tolerates_errors};
 
 const MAX_STATEMENTS: usize = 1000;
@@ -59,7 +59,7 @@ pub(super) struct WriteTask {
 }
 
 fn write_concern(client: &Client) -> Document {
-    let given = client.0.write_concern().cloned().unwrap_or_default();
+    let given = client.driver.write_concern().cloned().unwrap_or_default();
     let mut concern = match given.w {
         Some(Acknowledgment::Nodes(count)) => doc! {"w": i64::from(count.max(1))},
         Some(Acknowledgment::Custom(name)) => doc! {"w": name},
@@ -80,9 +80,10 @@ impl WriteTask {
     pub(super) async fn start(context: TaskContext) -> Result<WriteTask> {
         let config = &context.connector.config;
         let (routes, client) = (Routes::new(config)?, Client::new(&context.connector).await?);
-        let retries = client.is_replicated().await? && !config.text(URI).to_lowercase().contains("retrywrites=false");
+        let retries = client.topology().await? != Topology::Standalone
+            && !config.text(URI).to_lowercase().contains("retrywrites=false");
         Ok(WriteTask {
-            session: if retries { Some(client.0.start_session().await.map_err(failure)?) } else { None },
+            session: if retries { Some(client.driver.start_session().await.map_err(failure)?) } else { None },
             worker_tolerates: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all"),
             write_concern: write_concern(&client),
             host: context.host,

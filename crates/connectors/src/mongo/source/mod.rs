@@ -20,7 +20,7 @@ use connect_api::{
     SourcePartition, Task, TaskContext, async_trait,
 };
 
-use super::client::{self, Client, URI};
+use super::client::{self, Client, Topology, URI};
 use crate::features::MONGO_SOURCE_NAMES;
 
 pub(crate) struct MongoSource;
@@ -40,8 +40,8 @@ impl Connector for MongoSource {
         let mut errors = Vec::from_iter(queries::Queries::new(&context.config).err());
         errors.extend(records::Records::new(&context.config).err());
         match Client::check(context).await {
-            Ok(true) => {}
-            Ok(false) => errors.push(ConfigError::new(
+            Ok(Topology::ReplicaSet | Topology::Sharded) => {}
+            Ok(Topology::Standalone) => errors.push(ConfigError::new(
                 URI,
                 "change streams need a replica set; start mongod with `--replSet rs0`, then run `rs.initiate()`",
             )),

@@ -123,12 +123,14 @@ impl Queries {
         };
         let mut found = VecDeque::new();
         for database in databases {
-            let names = match self.config.get("database").and(self.config.get("collection")) {
-                Some(name) => vec![name.to_owned()],
-                None => collections(client, &database).await.map_err(failure)?,
-            };
-            for name in names {
+            let only = self.config.get("database").and(self.config.get("collection"));
+            for (name, has_changes) in collections(client, &database, only).await.map_err(failure)? {
                 if self.copied.as_ref().map_or(Ok(true), |it| it.matches(&format!("{database}.{name}")))? {
+                    if !has_changes {
+                        let message =
+                            format!("{database}.{name} is a view or a time series, so only its copy has events");
+                        self.config.warnings().warn("collection", message);
+                    }
                     found.push_back((database.clone(), name));
                 }
             }
@@ -138,22 +140,32 @@ impl Queries {
     }
 }
 
-fn names(list: &RawArray) -> impl Iterator<Item = String> {
-    list.into_iter().filter_map(|it| it.ok()?.as_document()?.get_str("name").ok().map(str::to_owned))
+/// The names in a list, each with whether it is a plain collection.
+fn names(list: &RawArray) -> impl Iterator<Item = (String, bool)> {
+    let entries = list.into_iter().filter_map(|it| it.ok()?.as_document());
+    entries.filter_map(|it| Some((it.get_str("name").ok()?.to_owned(), it.get_str("type").ok() == Some("collection"))))
 }
 
 async fn databases(client: &Client) -> Result<Vec<String>> {
     let response =
         client.command("admin", encode(&doc! {"listDatabases": 1, "nameOnly": true})?, None).await.map_err(failure)?;
-    let all = names(response.get_array("databases").map_err(Error::failed)?);
+    let all = names(response.get_array("databases").map_err(Error::failed)?).map(|(name, _)| name);
     Ok(all.filter(|name| !matches!(name.as_str(), "admin" | "config" | "local")).collect())
 }
 
-async fn collections(client: &Client, database: &str) -> DriverResult<Vec<String>> {
-    let mut cursor = client.cursor(database, doc! {"listCollections": 1, "nameOnly": true}, 0, None).await?;
-    let mut found = Vec::new();
+async fn collections(client: &Client, database: &str, only: Option<&str>) -> DriverResult<Vec<(String, bool)>> {
+    let filter = only.map(|name| doc! {"name": name}).unwrap_or_default();
+    let command = doc! {"listCollections": 1, "nameOnly": true, "authorizedCollections": true, "filter": filter};
+    let (mut cursor, mut found) = (client.cursor(database, command, 0, None).await?, Vec::new());
     while let Some(batch) = cursor.try_next().await? {
-        found.extend(names(batch.doc_slices()?).filter(|name| !name.starts_with("system.")));
+        found.extend(names(batch.doc_slices()?).filter(|(name, _)| !name.starts_with("system.")));
     }
     Ok(found)
+}
+
+/// The start of the oplog, if the user may read it.
+pub(super) async fn oldest_change(client: &Client) -> Option<Timestamp> {
+    let find = encode(&doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1}}).ok()?;
+    let response = client.command("local", find, None).await.ok()?;
+    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)?.get_timestamp("ts")).ok()
 }

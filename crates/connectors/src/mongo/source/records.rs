@@ -35,12 +35,13 @@ impl Output {
             }
             _ => Format::Given(super::schemas::configured(config, &key)?),
         };
+        let selects = side == "key" || (config.get(&key).is_none() && !config.flag(FULL_ONLY));
         let style = match simple_name(config.text(FORMATTER)) {
             "ExtendedJson" => Style::Canonical,
             "SimplifiedJson" => Style::Simplified,
             _ => Style::Legacy,
         };
-        Ok(Output { format, converter: Converter { writer: Writer::new(style), is_key: side == "key", key } })
+        Ok(Output { format, converter: Converter { writer: Writer::new(style), selects, key } })
     }
 
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
@@ -126,6 +127,12 @@ impl Records {
             (None, None) => return Err(Error::fatal("`pipeline` must keep the `_id` of each event")),
         };
         let data = value.map_or(Ok(Data::NULL), |it| self.value.data(it, &self.config));
+        if std::mem::take(&mut self.value.converter.writer.is_ambiguous) {
+            self.config.warnings().warn(
+                "output.format.value",
+                "a field's name starts with `$`, so its JSON may be read as a type; use `bson`",
+            );
+        }
         match data.and_then(|it| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, it) })) {
             Ok(record) => Ok(Some(record)),
             Err(error) if tolerates_errors(&self.config) => {

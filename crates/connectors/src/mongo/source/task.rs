@@ -12,10 +12,10 @@ use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::queries::{Queries, Start};
+use super::queries::{self, Queries, Start};
 use super::records::Records;
 use super::{keys, offset};
-use crate::mongo::client::{self, Client, DriverResult, failure};
+use crate::mongo::client::{self, Client, DriverResult, Topology, failure};
 use crate::mongo::json::{Style, to_text};
 use crate::mongo::{ID, Namespace, TOLERANCE, tolerates_errors};
 
@@ -35,6 +35,7 @@ enum FirstOffset {
 }
 
 struct CopyProgress {
+    all: VecDeque<Namespace>,
     /// The first one is being read.
     remaining: VecDeque<Namespace>,
     after: Timestamp,
@@ -97,7 +98,12 @@ impl ChangeTask {
         let mut copy = None;
         if keys::copies(&config) && (stored.is_none() || was_copying) {
             let after = locate(&queries, &client, Start::Now).await?.1;
-            copy = Some(CopyProgress { remaining: queries.namespaces(&client).await?, after, documents: 0 });
+            if client.topology().await? == Topology::Sharded && config.flag(keys::DOCUMENT_KEY) {
+                let message = "a copied document's key lacks the shard key, so its changes can be in another partition";
+                config.warnings().warn(keys::DOCUMENT_KEY, format_args!("{message}; use `output.schema.key`"));
+            }
+            let all = queries.namespaces(&client).await?;
+            copy = Some(CopyProgress { remaining: all.clone(), all, after, documents: 0 });
         }
         let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
         Ok(ChangeTask {
@@ -131,7 +137,7 @@ impl ChangeTask {
         };
         // The cursor keeps its request across an interruption.
         let response = tokio::select! {
-            response = cursor.try_next() => Some(response?),
+            response = self.client.within(cursor.try_next()) => Some(response?),
             () = self.host.interrupted() => None,
         };
         match (&response, &mut self.copy) {
@@ -217,9 +223,14 @@ impl ChangeTask {
     }
 
     async fn skip_gap(&mut self, error: Error) -> Result<SourceBatch> {
-        let next = locate(&self.queries, &self.client, Start::Now).await?.0;
+        let oldest = queries::oldest_change(&self.client).await.map_or(Start::Now, Start::At);
+        let next = match locate(&self.queries, &self.client, oldest).await {
+            // Tokens sort by their time.
+            Ok((token, _)) if token.get_str("_data").ok() > self.token.get_str("_data").ok() => token,
+            _ => locate(&self.queries, &self.client, Start::Now).await?.0,
+        };
         let (from, to) = (to_text(&self.token, Style::Relaxed)?, to_text(&next, Style::Relaxed)?);
-        let reason = "the resume token has left the oplog, and all changes from there until now were skipped";
+        let reason = "the resume token has left the oplog, and changes after it were skipped";
         self.config.warnings().warn(TOLERANCE, reason);
         self.host.skip_at(&from, 1, reason);
         let notice = json!({"error": error.context(reason).message, "from": from, "to": to});
@@ -239,7 +250,13 @@ impl SourceTask for ChangeTask {
             return Ok(SourceBatch::default());
         } else if let Some((response, done)) = self.rest.take() {
             return self.convert(response, done);
-        } else if self.copy.take_if(|copy| copy.remaining.is_empty()).is_some() {
+        } else if let Some(copy) = self.copy.as_ref().filter(|copy| copy.remaining.is_empty()) {
+            let current = self.queries.namespaces(&self.client).await?;
+            if let Some((database, name)) = copy.all.iter().find(|it| current.binary_search(it).is_err()) {
+                let message = format!("{database}.{name} was renamed or dropped, so its copy may be incomplete");
+                self.config.warnings().warn("database", message);
+            }
+            self.copy = None;
             self.host.set_detail("copy", serde_json::Value::Null);
             return self.batch(Vec::new(), &self.token);
         }

@@ -9,8 +9,8 @@ use crate::mongo::json::Writer;
 
 pub(super) struct Converter {
     pub writer: Writer,
-    /// A key's schema is meant to select few fields.
-    pub is_key: bool,
+    /// The schemas of keys, and the default one of events, are meant to omit fields.
+    pub selects: bool,
     /// The configuration key of the schema.
     pub key: String,
 }
@@ -81,7 +81,7 @@ impl Converter {
             };
             values.push(value.map_err(|error| error.context(format_args!("field `{}`", field.name)))?);
         }
-        Loss::DroppedField.note_if(!self.is_key && !unused.is_empty());
+        Loss::DroppedField.note_if(!self.selects && !unused.is_empty());
         Ok(Struct::new(schema.clone(), values).into())
     }
 }
