@@ -236,7 +236,7 @@ def expired_token_stops_the_task_or_goes_to_the_queue(rig: Rig) -> None:
 
     def has_expired() -> bool:
         client.shop.other.insert_many({"filler": bytes(250_000)} for _ in range(8))
-        client.admin.command("fsync")
+        time.sleep(0.5)
         return bool(client.local["oplog.rs"].find_one()["ts"] > lost)
 
     wait_for("the truncation of the oplog", has_expired)

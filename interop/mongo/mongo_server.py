@@ -95,7 +95,8 @@ class ReplicaSet:
 @contextlib.contextmanager
 def replica_set(folder: Path, name: str, count: int = 1, oplog_megabytes: int = 1000) -> Iterator[ReplicaSet]:
     with contextlib.ExitStack() as stack:
-        options = ["--replSet=rs0", f"--oplogSize={oplog_megabytes}", "--setParameter=oplogTruncationCheckPeriodSeconds=1"]
+        # The oplog is truncated only up to a checkpoint.
+        options = ["--replSet=rs0", f"--oplogSize={oplog_megabytes}", "--syncdelay=3"]
         mongo = ReplicaSet([stack.enter_context(Mongod(folder, f"{name}-{it}", *options)) for it in range(count)])
         with mongo.client:
             yield mongo
