@@ -72,12 +72,13 @@ class _Model(Serde[Any]):
 
     def _check_input(self, data: bytes, value: Any) -> None:
         try:
-            written = self.dump(value)
-            documents = (None, None) if written == data else (_parse(data.decode()), _parse(written.decode()))
+            if (dumped := self.dump(value)) == data:
+                return
+            read, written = _parse(data.decode()), _parse(dumped.decode())
         except (TypeError, ValueError):
             # A model may be read although it cannot be written.
             return
-        for path, is_rounded in _losses(*documents, type(value).__name__):
+        for path, is_rounded in _losses(read, written, type(value).__name__):
             if is_rounded:
                 raise ValueError(f"{path} would be rounded; declare it as Decimal, int or str")
             if self._is_key:
@@ -224,7 +225,7 @@ def _other_state(model: Any, fields: tuple[str, ...]) -> list[tuple[str, Any]]:
         for name, item in attributes.items()
         if name not in fields
         and not name.startswith("__")
-        and type(item).__eq__ is not object.__eq__
+        and item.__class__.__eq__ is not object.__eq__
         and not isinstance(getattr(type(model), name, None), cached_property)
     ]
 
