@@ -183,11 +183,13 @@ impl Snapshot {
             snapshot.read_directories(admin, Some(&snapshot.select(|_| true)), style).await?;
             return Ok(snapshot);
         }
-        let count = snapshot.count_partitions(&admin.within(PROBE_TIMEOUT)).await;
+        let listed = snapshot.clone();
         let replicas = async {
-            Ok::<_, ReadError>((admin.list_partition_reassignments(None).await?, admin.describe_all_topics().await?))
+            let count = listed.count_partitions(admin).await;
+            let reassignments = admin.list_partition_reassignments(None).await?;
+            Ok::<_, ReadError>((count, reassignments, admin.describe_all_topics().await?))
         };
-        let ((mut reassignments, topics), ()) =
+        let ((count, mut reassignments, topics), ()) =
             tokio::try_join!(replicas, snapshot.read_directories(second, None, style))?;
         topics.into_iter().for_each(|it| snapshot.add_topic(it, &mut reassignments));
         snapshot.hidden_partitions = count.saturating_sub(snapshot.partitions.len());

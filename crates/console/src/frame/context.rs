@@ -111,8 +111,7 @@ impl Context {
 
     /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
     pub(crate) fn admin(&self) -> Admin {
-        let timeout = self.config().timeout;
-        self.session.admin.within(if self.visit.is_get { timeout } else { timeout.max(CHANGE_TIMEOUT) })
+        self.session.admin.within(self.admin_timeout())
     }
 
     /// The same with its own connections, for a slow request that must not delay the others.
@@ -128,7 +127,12 @@ impl Context {
                 kept.0.get_or_init(|| admin)
             }
         };
-        Ok(admin.within(self.config().timeout))
+        Ok(admin.within(self.admin_timeout()))
+    }
+
+    fn admin_timeout(&self) -> Duration {
+        let timeout = self.config().timeout;
+        if self.visit.is_get { timeout } else { timeout.max(CHANGE_TIMEOUT) }
     }
 
     /// The settings for a consumer or a producer with the user's credentials.
