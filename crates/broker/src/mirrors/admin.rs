@@ -64,11 +64,6 @@ impl Mirrors {
                 self.try_confirm_cleanup(name).await;
                 view = self.view(name);
                 let update = deletion(&view)?;
-                if !cleanup::suspended(&view).is_empty() {
-                    response
-                        .notes
-                        .push("retention and compaction continue with the configs that were last copied".into());
-                }
                 self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
                 tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
             }
@@ -255,6 +250,9 @@ fn deletion(view: &View) -> Result<MirrorUpdate> {
         return Err(invalid(format!(
             "topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first"
         )));
+    }
+    if let Some(warning) = cleanup::suspension_warning(view) {
+        return Err(invalid(warning));
     }
     Ok(of_topics(view.topics.values().map(|it| it.update(vec![removal(key::MIRROR)])).collect()))
 }

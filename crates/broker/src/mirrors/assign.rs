@@ -60,7 +60,6 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                     }
                 }
                 Err(error) => {
-                    // No broker of the source has responded, so this is not just one reused address.
                     let stop = match error.code {
                         ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
                         _ => Stop::Retry(error.message),

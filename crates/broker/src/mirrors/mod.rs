@@ -99,6 +99,7 @@ pub(crate) struct Mirrors {
     running: Mutex<BTreeMap<Str, Arc<Running>>>,
     /// The fetchers of all mirrors, which divide `vltava.mirror.memory.bytes` among them.
     fetchers: AtomicUsize,
+    commits: Mutex<offsets::OwnCommits>,
 }
 
 /// A mirror's state in the memory of one broker.
@@ -123,7 +124,13 @@ impl fmt::Debug for Mirrors {
 impl Mirrors {
     pub(crate) fn new(parts: MirrorParts) -> Arc<Mirrors> {
         let brokers = Pool::new(parts.peers.clone(), Role::Broker, MAX_IN_FLIGHT);
-        Arc::new(Mirrors { parts, brokers, running: Mutex::default(), fetchers: AtomicUsize::new(0) })
+        Arc::new(Mirrors {
+            parts,
+            brokers,
+            running: Mutex::default(),
+            fetchers: AtomicUsize::new(0),
+            commits: Mutex::default(),
+        })
     }
 
     /// Starts the tasks of each mirror, and again when its settings change.
@@ -136,6 +143,9 @@ impl Mirrors {
             drop(image);
             started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
             self.running.lock().retain(|name, _| wanted.contains_key(name));
+            if wanted.is_empty() {
+                self.commits.lock().clear();
+            }
             for (name, settings) in wanted {
                 started.entry(name.clone()).or_insert_with(|| (settings.clone(), self.start(&name, &settings)));
             }

@@ -1,12 +1,12 @@
 //! Copies the committed offsets of groups. The mirror's coordinator reads them at the source and limits them to the
 //! copied records. Each group's coordinator then commits them, without a leader epoch, unless the group has members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use groups::{
     Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, GroupCoordinator, OffsetAndMetadata,
 };
-use types::{CONSUMER_OFFSETS, ErrorCode, NO_EPOCH, NodeId, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str, TimestampMs};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
 
@@ -23,26 +23,35 @@ const GROUPS_AT_ONCE: usize = 50;
 const OFFSETS_AT_ONCE: usize = 200;
 /// Unchanged offsets are committed again after at most this time, so that they do not expire.
 const MAX_REFRESH_MS: i64 = 3_600_000;
+const MAX_OWN_COMMITS: usize = 100_000;
+
+/// By group and partition, the last offset that a mirror has committed on this broker, with the time and the
+/// coordinator's epoch.
+pub(super) type OwnCommits = BTreeMap<(Str, Key), (Offset, TimestampMs, Option<LeaderEpoch>)>;
 
 /// A group at its coordinator in this cluster.
 struct LocalGroup {
     has_members: bool,
     had_members: bool,
+    /// The partitions in which a client is known to have overwritten the mirror's offset.
+    overwritten: BTreeSet<Key>,
     offsets: BTreeMap<Key, OffsetAndMetadata>,
 }
 
 impl LocalGroup {
     /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
     /// existed before, former members do not show that.
-    fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    fn has_committed(&self, key: &Key, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
         let by_member = self.has_members || (self.had_members && rewound_ms < 0);
-        (by_member || own.leader_epoch != NO_EPOCH) && own.commit_timestamp > rewound_ms
+        (by_member || self.overwritten.contains(key) || own.leader_epoch != NO_EPOCH)
+            && own.commit_timestamp > rewound_ms
     }
 
     /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
-        let Some(own) = self.offsets.get(&(copied.topic.clone(), copied.partition)) else { return true };
-        let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
+        let key = (copied.topic.clone(), copied.partition);
+        let Some(own) = self.offsets.get(&key) else { return true };
+        let has_moved = self.has_committed(&key, own, rewound_ms) && !is_active_at_source;
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
         copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
     }
@@ -114,14 +123,41 @@ impl Mirrors {
 
     /// `None` if the group's coordinator is elsewhere or still loading.
     fn local_group(&self, id: &Str) -> Option<LocalGroup> {
-        self.parts.groups.look_at(id, self.offsets_partitions(), |ledger, soft| {
+        let mut group: LocalGroup = self.parts.groups.look_at(id, self.offsets_partitions(), |ledger, soft| {
             let (overview, offsets) = (ledger.overview(soft, id), ledger.committed_offsets(soft, id));
             Some(LocalGroup {
                 has_members: overview.as_ref().is_some_and(|it| it.1 > 0),
                 had_members: overview.is_some_and(|it| !it.0.protocol_type.is_empty()),
+                overwritten: BTreeSet::new(),
                 offsets: offsets.map(|(topic, number, it)| ((topic.clone(), number), it.clone())).collect(),
             })
-        })
+        })?;
+        let (current_epoch, commits) = (self.coordinator_epoch(id), self.commits.lock());
+        for (key, own) in &group.offsets {
+            if let Some(&(offset, at_ms, epoch)) = commits.get(&(id.clone(), key.clone()))
+                && epoch == current_epoch
+                && own.commit_timestamp > at_ms
+                && own.offset != offset
+            {
+                group.overwritten.insert(key.clone());
+            }
+        }
+        Some(group)
+    }
+
+    fn coordinator_epoch(&self, id: &Str) -> Option<LeaderEpoch> {
+        self.image().partition(CONSUMER_OFFSETS, partition_of(id, self.offsets_partitions())).map(|it| it.leader_epoch)
+    }
+
+    fn remember(&self, id: &Str, commits: &[Commit]) {
+        let (epoch, now_ms, id) = (self.coordinator_epoch(id), self.now_ms(), id.detached());
+        let mut known = self.commits.lock();
+        for it in commits {
+            known.insert((id.clone(), (it.topic.detached(), it.partition)), (it.offset, now_ms, epoch));
+            if known.len() > MAX_OWN_COMMITS {
+                known.pop_first();
+            }
+        }
     }
 
     fn group_ids(&self) -> Vec<Str> {
@@ -154,7 +190,7 @@ impl Mirrors {
             own.offset >= 0
                 && topics.binary_search(topic).is_ok()
                 && source.commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
-                && !local.has_committed(own, self.rewound_ms(topic))
+                && !local.has_committed(&(topic.clone(), *number), own, self.rewound_ms(topic))
         });
         Ok(offsets)
     }
@@ -261,6 +297,7 @@ impl Mirrors {
     fn begin_commit(&self, group_id: &Str, commits: &[Commit], pending: &mut Pending) {
         let image = self.image();
         for commits in commits.chunks(OFFSETS_AT_ONCE) {
+            self.remember(group_id, commits);
             let topics = commits.chunk_by(|a, b| a.topic == b.topic).filter_map(|of_topic| {
                 let partitions = of_topic.iter().map(|it| CommitPartition {
                     partition: it.partition,

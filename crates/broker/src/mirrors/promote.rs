@@ -59,8 +59,8 @@ impl Mirrors {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
                 None => {
                     let ends = match self.source(&view.name, &view.stored) {
-                        Ok(mut source) => last_round(self, &view.name, &mut source).await,
-                        Err(_) => BTreeMap::new(),
+                        Ok(mut source) if !request.dry_run => last_round(self, &view.name, &mut source).await,
+                        _ => BTreeMap::new(),
                     };
                     (view, may_respond) = (self.view(&request.name), !ends.is_empty());
                     if view.version == 0 {

@@ -118,10 +118,13 @@ impl Source {
         Ok(response)
     }
 
-    /// Describes these topics, or all, and learns the brokers.
+    /// Describes these topics, or all, and learns the brokers. INCONSISTENT_CLUSTER_ID means that no broker of the source
+    /// has responded, and that every bootstrap address belongs to another cluster.
     pub(super) async fn metadata(&mut self, names: Option<&[Str]>) -> Result<SourceTopics> {
         let mut addresses: Vec<Address> = self.brokers.values().cloned().collect();
-        addresses.extend(self.settings.client.bootstrap_servers.iter().filter_map(|it| parse_address(it)));
+        let mut bootstrap =
+            Vec::from_iter(self.settings.client.bootstrap_servers.iter().filter_map(|it| parse_address(it)));
+        addresses.extend(bootstrap.iter().cloned());
         let (request, deadline) = (metadata_request(names), tasks::now() + 2 * REQUEST_TIMEOUT);
         let mut error = unavailable("`bootstrap.servers` of the source has no host:port");
         for _ in 0..addresses.len() {
@@ -135,6 +138,10 @@ impl Source {
                         .collect();
                     self.idle.retain(|address, _| addresses.contains(address));
                     return Ok(response.topics.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect());
+                }
+                Err(next) if next.code == ErrorCode::InconsistentClusterId => {
+                    bootstrap.retain(|address| *address != self.any);
+                    error = if bootstrap.is_empty() { next } else { super::invalid(next.message) };
                 }
                 // A wrong password or cluster says more than a broker that is down.
                 Err(next) if error.code == ErrorCode::BrokerNotAvailable => error = next,

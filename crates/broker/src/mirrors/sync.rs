@@ -27,6 +27,17 @@ const ROUNDS_PER_FULL: u64 = 6;
 pub(super) const LAST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_PROBLEMS: usize = 20;
 
+/// What a round copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Only group offsets. A wrong config may be the reason for a failover.
+    Groups,
+    /// Also topics and their configs.
+    Topics,
+    /// Also ACLs.
+    All,
+}
+
 /// The result of the coordinator's last round.
 #[derive(Default)]
 pub(super) struct Status {
@@ -79,7 +90,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
         }
         let is_full = number.is_multiple_of(ROUNDS_PER_FULL) || !running.sync.lock().problems.is_empty();
-        match round(&mirrors, &running, &mut source, is_full).await {
+        match round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await {
             Ok(problems) => running.set_problems(problems),
             Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
             Err(_) if mirrors.view(&running.name).state() != ACTIVE => running.set_problems(Vec::new()),
@@ -111,11 +122,11 @@ async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
 /// One more round before a failover, in case the source still responds. Returns its end offsets, as far as it has.
 pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Source) -> BTreeMap<Key, Offset> {
     let running = Running { name: name.clone(), ..Running::default() };
-    tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(round(mirrors, &running, source, false))).await;
+    tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(round(mirrors, &running, source, Scope::Groups))).await;
     running.sync.into_inner().source_ends
 }
 
-async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_full: bool) -> Result<Vec<Str>> {
+async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Str>> {
     let mut view = mirrors.view(&running.name);
     let status = mirrors.status(&view).await;
     let updates: Vec<_> =
@@ -146,11 +157,17 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, is_ful
     let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
     running.sync.lock().omits_partitions =
         view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
-    let mut problems: Vec<Str> =
-        mirrors.follow_source(source, &mut view, &topics, is_full).await?.into_iter().map(|it| it.1).collect();
+    let mut problems: Vec<Str> = Vec::new();
+    if scope != Scope::Groups {
+        let found = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
+        problems.extend(found.into_iter().map(|it| it.1));
+    }
     let mut found = source_groups::read(source, &copied, false).await;
     let count = found.groups.len();
-    mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await?;
+    match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
+        Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
+        result => problems.extend(result.err().map(|error| error.message)),
+    }
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups).await?.problems);
     if found.problems.is_empty() {
         running.sync.lock().synced = Some((tasks::now(), count));

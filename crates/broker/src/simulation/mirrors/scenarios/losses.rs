@@ -141,9 +141,7 @@ fn copied_retention_deletes_only_what_the_source_has_deleted() {
 #[test]
 fn failover_suspends_cleanup_until_the_source_or_the_operator_confirms_the_configs() {
     const CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact,delete"), ("retention.ms", "9000"), COMPACT[1]];
-    for (at_source, ending, expected) in
-        [("-1", "return", -1), ("8000", "return", 9_000), ("-1", "failover", 9_000), ("-1", "delete", 9_000)]
-    {
+    for (at_source, ending, expected) in [("-1", "return", -1), ("8000", "return", 9_000), ("-1", "failover", 9_000)] {
         let pair = pair_of(&single(), &single(), CONFIGS).copy(&[("sync.interval.ms", "15000")]);
         pair.source().set_topic_config("retention.ms", at_source);
         pair.source().stop(1);
@@ -153,6 +151,7 @@ fn failover_suspends_cleanup_until_the_source_or_the_operator_confirms_the_confi
         pair.target().machine(1).maintain();
         assert!(!pair.target().machine(1).compact());
         assert_eq!(pair.target().values(), ["a", "b", "c", "d"]);
+        pair.target().until(&action(FORTH, "delete"), |it| it.error_message.contains("--accept-retention"));
         if ending == "return" {
             pair.source().restart(1);
             pair.target().until(&action(FORTH, "describe"), |it| it.mirrors[0].problems.is_empty());
@@ -170,8 +169,12 @@ fn failover_takes_the_last_changes_of_a_source_that_responds() {
     pair.source().set_topic_config("retention.ms", "900000000");
     pair.source().commit_offset("g", 2);
     pair.target().commit_offset("local", 1);
+    pair.source().set_topic_config("retention.bytes", "1");
+    pair.target().until_done(&MirrorRequest { dry_run: true, ..action(FORTH, "failover") });
+    assert_eq!(pair.target().group_offset("g", TOPIC), -1);
     assert!(pair.run("failover").notes.is_empty());
     assert_eq!(pair.target().leader(TOPIC, 0).log().options().retention_ms, 900_000_000);
+    assert_eq!(pair.target().leader(TOPIC, 0).log().options().retention_bytes, -1);
     assert_eq!(pair.target().group_offset("g", TOPIC), 2);
 }
 
@@ -194,6 +197,31 @@ fn deletion_of_a_group_follows_the_source_but_that_of_its_topic_does_not() {
     pair.run("failover");
     let offsets = ["deleted", "moved", "kept", "local"].map(|group| pair.target().group_offset(group, TOPIC));
     assert_eq!(offsets, [-1, 3, 2, 1]);
+}
+
+#[test]
+fn consumer_without_leader_epochs_keeps_the_offset_that_it_has_committed_here() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    pair.source().commit_offset("g", 1);
+    pair.source().run_for(3_000);
+    pair.target().commit_in_epoch("g", 2, -1);
+    pair.source().run_for(2_000);
+    pair.source().call(2, wire::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() });
+    pair.source().run_for(2_000);
+    pair.run("promote");
+    assert_eq!(pair.target().group_offset("g", TOPIC), 2);
+}
+
+#[test]
+fn one_reused_address_only_stalls_the_copy() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[("bootstrap.servers", "node-1:9092,node-2:9092")]);
+    NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
+    pair.source().stop(1);
+    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "stalled" && it.error.contains("belongs to cluster"));
+    NETWORKS.with_borrow_mut(|all| all.swap(0, 1));
+    pair.source().restart(1);
+    pair.source().append_each(&["d"]);
+    pair.target().until_copied(FORTH, 4);
 }
 
 #[test]
