@@ -153,6 +153,15 @@ fn describe(restored: &Restored) -> Report {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
     restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
+    if restored.partitions.iter().any(|it| !it.gaps.is_empty()) {
+        report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");
+    }
+    if restored.unreadable.iter().any(|name| name.ends_with(".log")) {
+        report.line(
+            "a corrupt segment is dropped as a whole; with --verify-gib 0, one of full length stays, and only fetches \
+             of its corrupt 4 MiB fail",
+        );
+    }
     if restored.unverified_segments > 0 {
         let segments = counted(restored.unverified_segments, "tiered segment");
         report.line(format!("the content of {segments} was not checked; raise --verify-gib to check more"));

@@ -154,6 +154,10 @@ fn log_brokers(changes: &Changes, before: &ClusterImage, after: &ClusterImage, c
 /// Can the new leader lack committed records? The change that completes a reassignment can add a replica to the ISR
 /// and elect it in one step, which is clean.
 pub(super) fn is_unclean_election(old: &Partition, new: &Partition) -> bool {
+    // One change can add a replica to the ISR and elect it. An unclean election leaves no other member.
+    if old.has_leader() && new.isr.contains(&old.leader) {
+        return false;
+    }
     let was_complete = old.isr.contains(&new.leader) || old.eligible_leader_replicas.contains(&new.leader);
     let was_reassigned = old.is_reassigning() || !old.replicas.contains(&new.leader);
     !was_complete && (!was_reassigned || new.leader_recovery_state == LeaderRecoveryState::Recovering)

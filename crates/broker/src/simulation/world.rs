@@ -53,7 +53,7 @@ pub(super) struct World {
     pub(super) outages: Outages,
     /// The clock of the executor and the clients. Each machine has its own wall clock.
     pub(super) clock: Clock,
-    machines: Vec<Machine>,
+    pub(super) machines: Vec<Machine>,
     pub(super) invariants: Invariants,
     /// Nodes that are not part of the cluster. They may fail, and the invariants do not apply to them.
     pub(super) misformatted: BTreeSet<NodeId>,

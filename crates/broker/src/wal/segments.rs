@@ -77,6 +77,11 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
     let path = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].into_iter().find_map(|it| object.strip_suffix(it));
     let Some(name) = path.map(|path| format!("{path}{MANIFEST_SUFFIX}")) else { return Ok(()) };
     if let Some(content) = objects::if_readable(store.get(&name, MAX_BACKUP_BYTES).await)? {
+        // Aiven's plug-in may be able to read its own manifest, such as an encrypted one.
+        let is_foreign = content.ends_with(b"}") && !String::from_utf8_lossy(&content).contains("chunkCrcs");
+        if object == name && is_foreign {
+            return Ok(());
+        }
         store.put(&format!("{name}.corrupt"), content).await?;
     }
     store.delete(&name).await

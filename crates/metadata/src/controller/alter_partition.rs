@@ -123,9 +123,6 @@ fn alter_one(
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
-    if draft.options().leader_rebalance && super::rebuilt::has_first_leader(partition) {
-        change.election = super::elections::Election::Preferred;
-    }
     let Some(record) = change.into_record() else {
         return Ok(state_of(partition));
     };
@@ -135,6 +132,9 @@ fn alter_one(
     if deposed {
         let message = "The change completed a reassignment, which elected another leader.";
         return Err(Refusal::new(ErrorCode::NewLeaderElected, message));
+    }
+    if super::rebuilt::elect_preferred(draft, &topic, wanted.partition, &changed) {
+        return Err(Refusal::new(ErrorCode::NewLeaderElected, "The preferred replica leads the restored partition."));
     }
     Ok(state_of(&changed))
 }

@@ -12,9 +12,20 @@ pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
 
 /// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
 /// the leader epoch exceed the partition epoch.
-pub(super) fn has_first_leader(partition: &Partition) -> bool {
+fn has_first_leader(partition: &Partition) -> bool {
     partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
         && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
+}
+
+/// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
+pub(super) fn elect_preferred(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> bool {
+    if !(draft.options().leader_rebalance && has_first_leader(partition)) {
+        return false;
+    }
+    let mut change = draft.change(topic, number, partition);
+    change.election = Election::Preferred;
+    let record = change.into_record().filter(|it| it.leader >= 0);
+    draft.push_partition_change(record)
 }
 
 /// The last resort of an operator's unclean election: a replica whose disk was replaced leads from an empty log.
@@ -31,8 +42,8 @@ pub(super) fn elect_on_new_disk(
     }
     let mut replaced = Vec::new();
     for (index, (id, directory)) in partition.replicas.iter().zip(&partition.directories).enumerate() {
-        let Some(broker) = draft.image().broker(*id).filter(|it| it.is_active()) else { continue };
-        // This replica has a log, and has only not reported it yet.
+        let Some(broker) = draft.image().broker(*id) else { continue };
+        // This replica may have more than the bucket, even if its broker is down.
         if broker.has_online_directory(*directory) {
             return None;
         }

@@ -71,7 +71,10 @@ fn restore_rejects_the_loss_of_any_object_that_it_needs() {
 
 /// Transactions of three producers cross four segments, of which the second is lost.
 fn pass_a_gap(seed: u64) {
-    let (mut world, random) = (diskless(&[("remote.storage.enable", "true")]), Random::seeded(seed));
+    let mut shape = with_store(shape(1));
+    shape.settings.push(("transaction.partition.verification.enable", "false"));
+    let (mut world, random) = (cluster(&shape, &[A], &[("remote.storage.enable", "true")]), Random::seeded(seed));
+    world.write(A, "first");
     let (mut open, mut required, mut allowed) = (<[Vec<(usize, String)>; 3]>::default(), Vec::new(), Vec::new());
     for step in 0..23 {
         let (segment, producer) = (step / 6, if step < 20 { random.next_u64() as usize % 3 } else { step - 20 });
@@ -151,13 +154,53 @@ fn unclean_election_rebuilds_a_partition_whose_disks_were_all_replaced() {
 }
 
 #[test]
+fn new_disk_is_not_elected_while_a_stopped_broker_has_the_log() {
+    let mut world = cluster(&with_store(shape(1)), &[A, B], &[("remote.storage.enable", "true")]);
+    world.write(A, "untiered");
+    world.stop(A);
+    world.stop(B);
+    world.replace_disk(A, &world.shape.format_of(A));
+    world.restart(A);
+    world.run_for(3_000);
+    world.force_elections();
+    world.run_for(1_000);
+    world.restart(B);
+    assert_eq!(world.values(), ["untiered"]);
+}
+
+#[test]
+fn old_disk_that_is_mounted_again_does_not_replace_the_records_after_a_rebuild() {
+    let mut world = cluster(&with_store(shape(1)), &[A], DISKLESS);
+    world.write(A, "common");
+    world.alter_topic(TOPIC, &[("vltava.diskless.direct", "always")]);
+    world.bucket.set_available(false);
+    (0..2).for_each(|_| world.write(A, "only on the old disk"));
+    world.stop(A);
+    world.bucket.set_available(true);
+    let old = world.machine(A).simulated.clone();
+    world.replace_disk(A, &world.shape.format_of(A));
+    world.invariants.forget_records(TOPIC, 1);
+    world.restart(A);
+    world.force_elections();
+    world.await_leadership(A);
+    world.settle();
+    world.write(A, "on the new disk");
+    world.stop(A);
+    world.forget_disk(A);
+    world.machines[A as usize - 1].simulated = old;
+    world.invariants.corrupt_brokers().insert(A);
+    world.restart(A);
+    assert_eq!(world.values(), ["common", "on the new disk"]);
+}
+
+#[test]
 fn readers_and_restores_get_the_last_values_at_every_step_of_a_compaction() {
     let mut world = diskless(&[("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
     for (key, value) in [("kept", Some("old")), ("deleted", Some("old")), ("kept", Some("new")), ("deleted", None)] {
         put(&mut world, key, value);
         world.roll(A);
     }
-    world.run_for(6_000);
+    world.run_for(12_000);
     let check = |world: &mut World| {
         let last: BTreeMap<_, _> = committed(world).into_iter().collect();
         assert_eq!(last.into_values().flatten().collect::<Vec<_>>(), ["new"]);

@@ -72,7 +72,8 @@ fn first_acknowledged_record_of_a_new_topic_is_restored() {
 
 #[test]
 fn preferred_replica_leads_a_restored_partition_although_it_starts_last() {
-    let world = diskless(DISKLESS);
+    let mut world = diskless(DISKLESS);
+    world.run_for(11_000);
     let mut restored = world.restored_as(&world.shape, "second", false);
     restored.plan_start(A, WAIT_MS);
     restored.plan_start(C, 5_000);

@@ -38,6 +38,7 @@ struct Elected {
     epoch: LeaderEpoch,
     /// The transactions of lower producer ids have no coordinator.
     first_own_producer_id: i64,
+    is_only_replica: bool,
 }
 
 /// Makes the replica the leader.
@@ -132,7 +133,8 @@ impl Wal {
             return lead();
         }
         partition.become_follower(NO_NODE, epoch);
-        let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id };
+        let is_only_replica = registration.replicas.len() == 1;
+        let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id, is_only_replica };
         self.rebuilds.pending.lock().insert(partition.remote_key(), (elected, lead));
         self.rebuilds.changed.notify_one();
     }

@@ -91,6 +91,10 @@ impl Wal {
     async fn start_log(&self, recovery: &mut Recovery) -> Result<(), Failure> {
         let (Elected { partition, epoch, .. }, inventory) = (recovery.elected.clone(), &recovery.inventory);
         let (directory, log_start) = (self.directory_of(&partition)?, recovery.plan.offsets.start);
+        if let Some(offset) = recovery.replaced_from() {
+            let (partition, directory) = (partition.clone(), directory.clone());
+            self.blocking(move || Ok(partition.append_recovered(epoch, &directory, offset, &Bytes::new())?)).await?;
+        }
         if let Some(last) = recovery.plan.last_segment.map(|it| &inventory.segments[it]) {
             self.remote.register(&inventory.id, &inventory.segments).await?;
             let last_epoch = span(last).last_epoch;
@@ -179,7 +183,7 @@ impl Wal {
         // Only decided transactions are tiered, so the marker of one that is still open there was lost.
         let (offsets, decided_end) = (recovery.known_offsets().map_err(AppendError::from)?, recovery.tiered_end);
         self.blocking(move || {
-            let Elected { partition, epoch, first_own_producer_id } = &elected;
+            let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
             if partition.log_end() > 0 {
                 let aborted_transactions = partition.finish_rebuild(*epoch, offsets, |it| {
                     it.producer_id < *first_own_producer_id || it.transaction_start < Some(decided_end)
@@ -199,6 +203,17 @@ impl Recovery {
         inventory.sections.retain(|it| it.leader_epoch <= elected.epoch);
         let plan = inventory.plan();
         Recovery { elected, inventory, plan, tiered_end: 0, pieces: VecDeque::new(), unreadable_end: 0, failure: None }
+    }
+
+    /// Where a later leader has committed other records than the log has. The truncation keeps a copy of these.
+    fn replaced_from(&self) -> Option<Offset> {
+        let (Elected { partition, is_only_replica, .. }, plan) = (&self.elected, &self.plan);
+        let own = partition.log().latest_epoch()?;
+        let tiered = self.inventory.segments.iter().flat_map(|it| it.epochs.iter().copied());
+        let committed = plan.pieces.iter().filter(|it| *is_only_replica || it.offsets.start < plan.committed);
+        let later =
+            tiered.chain(committed.map(|it| (it.section.batch_epoch, it.offsets.start))).filter(|it| it.0 > own);
+        later.map(|it| it.1).min().filter(|it| (partition.local_start()..partition.log_end()).contains(it))
     }
 
     /// The log keeps the records that the bucket has too. Where they differ, the later leader's win.
