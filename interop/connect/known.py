@@ -64,4 +64,23 @@ POSTGRES = [
     r'postgres (connect|micros) public\.toasted: record \d+ @\S+/y: null != "(__debezium_unavailable_value|\?)"',
 ]
 
-KNOWN = [*REST, *DATA, *POSTGRES]
+BINLOG = r"(mysql|mariadb) [^@]*@"
+MYSQL = [
+    # Debezium's snapshot has other text than its stream.
+    rf'{BINLOG}\S+/timestamp_32: "\S+(03\.4|:00)Z" != "\S+\.[40]00Z"',
+    rf'{BINLOG}\S+/json_42: "\{{\\"a\\": \[2, [^!]*!= "\{{\\"a\\":\[2,',
+    # Debezium's stream pads a UUID that ends with a zero byte at its start.
+    rf'{BINLOG}\S+/uuid_45: "00123e45-\S+ != "123e4567-',
+    # Debezium takes these defaults from the DDL's text, with its escapes and in the server's time zone.
+    rf"{BINLOG}\S+/(varchar_34|binary_36|timestamp_3[12])/default:",
+    rf"{BINLOG}\S+/columns/(32|33|35|37)/defaultValueExpression:",
+    r'mysql default: record \d+ @/value/payload/ddl: "CREATE TABLE `defaults`[^!]*03:02:03',
+    # Vltava reads definitions from the server, which adds display widths and lacks a dropped table.
+    rf"{BINLOG}\S+/columns/\d/length: null != 11",
+    rf'{BINLOG}\S+/tableChanges/0/table: (?=.*"primaryKeyColumnNames": \[])(null != |.* != null)',
+    # Debezium's DDL has the row number of the previous change.
+    r"(mysql|mariadb) default: record \d+ @/value/payload/source/row: 1 != 0",
+    rf"{BINLOG}/offsets/0/offset/vltava_file_id:",
+]
+
+KNOWN = [*REST, *DATA, *POSTGRES, *MYSQL]

@@ -1,7 +1,7 @@
 """Captures real MySQL and MariaDB servers. Prints `right` or `WRONG` for each scenario.
 
     interop/run mysql
-    SEED=7 MYSQL_KINDS=mariadb MYSQL_SCENARIOS=generated,kills interop/run --long mysql
+    SEED=7 MYSQL_KINDS=mariadb MYSQL_SCENARIOS=types,kills interop/run --long mysql
 """
 
 import json
@@ -40,13 +40,13 @@ def shop(it: Pipeline) -> None:
     expect(markers == ["last", "false", "incremental", "incremental"], str(markers))
 
 
-def generated(it: Pipeline) -> None:
+def types(it: Pipeline) -> None:
     """The snapshot, the binlog and an incremental snapshot have the server's value for every type."""
     random, width = Generator(SEED), 3 if IS_LONG else 12
     every = [row[0] for row in it.sql("SHOW CHARACTER SET") if row[0] != "binary"]
-    types = random.types(it.server.is_mariadb, every if IS_LONG else ["latin1", "sjis", "utf16", "utf32"])
-    random.shuffle(types)
-    groups = [types, *(types[start:start + width] for start in range(0, len(types), width))]
+    chosen = random.types(it.server.is_mariadb, every if IS_LONG else ["latin1", "sjis", "utf16", "utf32"])
+    random.shuffle(chosen)
+    groups = [chosen, *(chosen[start:start + width] for start in range(0, len(chosen), width))]
     tables = [Table(f"t{index}", random, group) for index, group in enumerate(groups)]
     it.sql("SET innodb_strict_mode = 0;" + "".join(table.create() for table in tables))
     it.sql("".join(table.insert() for table in tables for _ in range(8)))
@@ -79,9 +79,13 @@ def rollbacks(it: Pipeline) -> None:
     for number, count in [(2, 1), (3, 1), (100, 40), (4, 1)]:
         prepare(number, insert(number, count))
     for first, count in [(200, 1), (300, 40)]:
-        it.sql(f"""BEGIN; {insert(first)}; SAVEPOINT `A b`; {insert(first + 2, count)}; SAVEPOINT c;
-                   INSERT INTO plain VALUES ({first}); ROLLBACK TO c; ROLLBACK TO `a B`; {insert(first + 1)}; COMMIT""")
-    it.sql(f"""BEGIN; {insert(6)}; INSERT INTO plain VALUES (6); ROLLBACK;
+        # After a change that it cannot undo, MariaDB logs the rows that a rollback undoes.
+        it.sql(f"""BEGIN; INSERT INTO plain VALUES ({first}); {insert(first)}; SAVEPOINT `A b`;
+                   {insert(first + 2, count)}; SAVEPOINT c; ROLLBACK TO c; ROLLBACK TO `a B`; {insert(first + 1)};
+                   COMMIT""")
+    logged = str(it.sql(f"SHOW BINLOG EVENTS IN '{it.offset()['file']}'"))
+    expect("ROLLBACK TO" in logged or not it.server.is_mariadb, "no rollback was logged")
+    it.sql(f"""BEGIN; INSERT INTO plain VALUES (6); {insert(6)}; ROLLBACK;
                XA START 'y'; {insert(5)}; XA END 'y'; XA COMMIT 'y' ONE PHASE;
                XA COMMIT 'x1'; XA COMMIT 'x2'; XA ROLLBACK 'x3'; XA COMMIT 'x100'""")
     it.catch_up()
@@ -208,8 +212,36 @@ def busy(it: Pipeline) -> None:
     it.check_copy("zz_marks")
 
 
-SHORT: list[Callable[[Pipeline], None]] = [shop, generated, rollbacks, behind, settings, mysql_failures.purged]
-ALL = [*SHORT, unreadable, warnings, formats, signals, busy, *mysql_failures.SCENARIOS]
+def modes(it: Pipeline) -> None:
+    """A query of the user's, `initial_only`, `always`, a GTID filter and MySQL's certificates work."""
+    key = "snapshot.select.statement.overrides"
+    it.sql(f"{TABLE} CHARSET latin1; INSERT INTO t VALUES (1, 1, 'é'), (2, 2, '')")
+    if not it.server.is_mariadb:
+        store = it.server.folder / "client.pem"
+        store.write_text("".join((it.server.data / f"client-{part}.pem").read_text() for part in ("key", "cert")))
+        it.sql("CREATE USER signed IDENTIFIED BY 'secret' REQUIRE X509; GRANT ALL ON *.* TO signed")
+        it.config |= {"database.user": "signed", "database.ssl.mode": "verify_ca", "database.ssl.keystore": str(store),
+                      "database.ssl.truststore": str(it.server.data / "ca.pem")}
+    it.start({"snapshot.mode": "initial_only", "snapshot.locking.mode": "extended", key: "modes.t",
+              f"{key}.modes.t": "SELECT CONVERT(note USING utf16) note, n, id FROM modes.t WHERE id = 1"})
+    wait_for("the snapshot", lambda: (offset := it.offset()) and "snapshot" not in offset)
+    it.stop()
+    source = "server_id = 999" if it.server.is_mariadb else "gtid_next = '99999999-0000-0000-0000-000000000000:1'"
+    it.sql(f"DELETE FROM t WHERE id = 2; SET {source}; INSERT INTO t VALUES (3, 3, '')")
+    it.stream({"snapshot.mode": "always", "gtid.source.excludes": "0-999,99999999-.*"})
+    rows = [event["after"] and event["after"]["note"] for event in it.events()]
+    expect(rows == ["é", None, "é"], str(rows))
+
+
+def merged_keys(it: Pipeline) -> None:
+    """Under the connector's own name, a conversion that can give two rows one key stops the task."""
+    it.sql("CREATE TABLE t (d datetime(6) PRIMARY KEY); INSERT INTO t VALUES ('2024-01-01 00:00:00.0001')")
+    it.start({"connector.class": "mysql", "time.precision.mode": "connect"})
+    it.fails("share a key")
+
+
+SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged]
+ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_failures.SCENARIOS]
 
 
 def main() -> int:

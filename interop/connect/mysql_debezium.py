@@ -31,7 +31,7 @@ COLUMNS = [
     ("datetime", "'2024-02-29 01:02:03'", "0"), ("datetime(3)", "'2024-02-29 01:02:03.4'", "'1900-01-01'"),
     ("datetime(6)", "'2024-02-29 01:02:03.456789'", "'1969-12-31 23:59:59.999999'"),
     ("timestamp", "'2024-02-29 01:02:03'", "0"), ("timestamp(3)", "'2024-02-29 01:02:03.4'", "'2038-01-19'"),
-    ("char(5)", "'ab '", "''"), ("varchar(10)", "'it''s'", "'é😀\\n'"), ("varchar(5) charset latin1", "'é'", "'€'"),
+    ("char(5)", "'ab '", "''"), ("varchar(10)", "'it''s'", "'é\\n😀'"), ("varchar(5) charset latin1", "'é'", "'€'"),
     ("binary(4)", "'ab'", "''"), ("varbinary(4)", "'ab'", "x'00fffe'"), ("enum('a','b,c','d e')", "'d e'", "'b,c'"),
     ("set('a','b','c')", "'a,c'", "''"),
 ]
@@ -48,7 +48,7 @@ MODES: dict[str, dict[str, Any]] = {
     "strings": {**NARROW, **UNWRAP, "decimal.handling.mode": "string", "time.precision.mode": "isostring",
                 "binary.handling.mode": "hex", "bigint.unsigned.handling.mode": "precise", "converters": "b",
                 "b.type": "io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter",
-                "json.string.formatting.mode": "database", "enable.time.adjuster": False, "heartbeat.interval.ms": 200,
+                "enable.time.adjuster": False, "heartbeat.interval.ms": 200,
                 "connect.keep.alive.interval.ms": 5000},
     "connect": {**NARROW, "decimal.handling.mode": "double", "time.precision.mode": "connect", "include.query": True,
                 "binary.handling.mode": "base64", "column.mask.with.3.chars": r".*\.text_\d+",
@@ -68,12 +68,12 @@ def schema(kind: str) -> str:
     return f"""CREATE DATABASE shop; USE shop;
     CREATE TABLE types (id int PRIMARY KEY, {declare([*COLUMNS, *WITHOUT_DEFAULT, OWN[kind]], 'NULL')});
     CREATE TABLE defaults (id int AUTO_INCREMENT PRIMARY KEY, {declare(COLUMNS, 'NOT NULL DEFAULT {}')},
-        now timestamp(3) NOT NULL DEFAULT NOW(3), later datetime DEFAULT NOW(), sum int DEFAULT (id_2 + 1), id_2 int,
+        now timestamp NOT NULL DEFAULT NOW(), later datetime DEFAULT NOW(), sum int DEFAULT (id_2 + 1), id_2 int,
         zero date NOT NULL DEFAULT '0000-00-00', nothing datetime DEFAULT '0000-00-00', bare datetime NOT NULL,
         twice int AS (id_2 * 2), span time(1) DEFAULT '-838:00:00.5', word varchar(9) DEFAULT 'NULL');
     CREATE TABLE pairs (b varchar(9), a int, PRIMARY KEY (a, b)); CREATE TABLE `odd-name` (id int, `a b` text);
     CREATE TABLE uniques (a int, b int NOT NULL, UNIQUE (b)); CREATE TABLE nullable (a int UNIQUE);
-    CREATE TABLE zz_rounds (round int PRIMARY KEY);"""
+    CREATE TABLE still AS SELECT 1 id; CREATE TABLE zz_rounds (round int PRIMARY KEY);"""
 
 
 def changes(kind: str, number: int) -> str:
@@ -83,7 +83,8 @@ def changes(kind: str, number: int) -> str:
     INSERT INTO types VALUES ({first}, {typical}), ({first + 1}, {extreme});
     INSERT INTO types (id) VALUES ({first + 2}), ({first + 3}); INSERT INTO defaults (id) VALUES ({first});
     UPDATE types SET int_7 = 7 WHERE id = {first}; DELETE FROM types WHERE id = {first + 3};
-    TRUNCATE uniques; ALTER TABLE uniques ADD added_{number} int DEFAULT 3; INSERT INTO uniques (b) VALUES (1), (2);
+    DELETE FROM uniques WHERE b = 1; TRUNCATE uniques;
+    ALTER TABLE uniques ADD added_{number} int DEFAULT 3; INSERT INTO uniques (b) VALUES (1), (2);
     CREATE TABLE gone (id int); DROP TABLE gone;
     BEGIN; INSERT INTO pairs VALUES ('b', {first}); UPDATE pairs SET b = 'c'; INSERT INTO nullable VALUES ({first});
     INSERT INTO `odd-name` VALUES (1, 'a'), (2, 'b'); DELETE FROM `odd-name` WHERE id = 1;
@@ -128,7 +129,8 @@ def compare(kind: str, stack: ExitStack) -> bool:
     sides = [Observer("side1", stack.enter_context(ApacheWorker(folder, node, "side1", DEBEZIUM)), node),
              Observer("side2", stack.enter_context(Worker(folder, node, "side2")), node)]
     for side in sides:
-        for mode, config in MODES.items():
+        # The offset of `still` remains that of its snapshot.
+        for mode, config in ({"still": NARROW | {"table.include.list": "shop.still"}} | MODES).items():
             name = f"{side.tag}_{mode}"
             side.worker.create(name, server.connector(name, "shop") | history(node, name) | config)
         wait_for_round(side, 0)

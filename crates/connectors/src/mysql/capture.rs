@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::binlog::FIRST_POSITION;
-use super::catalog::{Catalog, Column, Definition, Name};
+use super::catalog::{Catalog, Column, Definition, Name, SqlType};
 use super::config::Settings;
 use super::events::{Events, Source};
 use super::offset::{Cursor, Offset, Position};
@@ -140,6 +140,12 @@ impl Capture {
         for name in &tables {
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let columns = self.describe(name).await?.unwrap_or_default().columns;
+            let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
+            if is_takeover && settings.config.text("tinyint.handling.mode") == "int8" && columns.iter().any(is_tiny) {
+                let message =
+                    "TINYINT is int8, as in Debezium 3.7.1; if the topics have int16, set this key to `int16`";
+                settings.config.warnings().warn("tinyint.handling.mode", message);
+            }
             if is_takeover && columns.iter().any(|column| column.declared == "tinyint(1)") {
                 self.warn_of_booleans(name);
             }
@@ -223,7 +229,7 @@ impl Capture {
 
     pub(super) fn warn_of_booleans(&self, name: &Name) {
         if self.settings.config.get("converters").is_none() {
-            let message = "BOOLEAN columns are int8. Debezium makes them boolean if it has streamed their DDL; for that \
+            let message = "BOOLEAN columns are integers. Debezium makes them boolean if it has streamed their DDL; for that \
                 type, set `converters=b` and `b.type=io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter`";
             self.settings.warn(name, "boolean", message);
         }

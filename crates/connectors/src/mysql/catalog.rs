@@ -266,7 +266,7 @@ fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
         "set" => SqlType::Set,
         "json" => SqlType::Json,
         "point" => SqlType::Point,
-        "vector" => SqlType::Vector,
+        "vector" => return Some((SqlType::Vector, Some(4 * first))),
         "uuid" => SqlType::Uuid,
         "inet4" | "inet6" => SqlType::Inet,
         _ if ["geom", "multi", "linestring", "polygon"].iter().any(|it| name.starts_with(it)) => SqlType::Geometry,

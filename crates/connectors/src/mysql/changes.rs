@@ -20,6 +20,7 @@ use super::table_map::{self, TableMap};
 use super::{schema_changes, signals};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
+const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
 
 /// A table whose rows the stream reads.
 struct Mapped {
@@ -142,7 +143,7 @@ impl<'a> Changes<'a> {
     async fn rows(&mut self, mapped: &Mapped, event: &Event, op: &'static str, number: u64) -> Result<()> {
         let (capture, corrupt) = (&mut *self.capture, || Error::data(malformed("a row")));
         if self.is_source_excluded {
-            capture.events.skip("the event", &self.source, "`gtid.source.includes` or `.excludes` leaves it out");
+            capture.events.skip("the event", &self.source, EXCLUDED);
             return Ok(());
         }
         let (images, is_full) = rows::images(event, op, mapped.layouts.len()).ok_or_else(corrupt)?;
@@ -209,7 +210,12 @@ impl<'a> Changes<'a> {
             _ => Name::new(&name.database.to_lowercase(), &name.table.to_lowercase()),
         };
         (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
-        match classify(&sql, &query.database) {
+        let escaped = if query.has_escapes { sql.clone() } else { sql.replace('\\', r"\\").into() };
+        match classify(&escaped, &query.database) {
+            Statement::Change(_) if self.is_source_excluded => {
+                self.capture.events.skip("the event", &self.source, EXCLUDED);
+                Ok(())
+            }
             Statement::Other => Ok(()),
             Statement::Change(name) => self.refuse(name.map(stored)).await,
             Statement::Ddl(ddl) => {
@@ -219,6 +225,11 @@ impl<'a> Changes<'a> {
                 let name = stored(name);
                 if settings.captures(&name)? {
                     self.backfill.invalidate(&mut self.capture.queue, &name, false);
+                    let mut mapped = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+                    if let Some(table) = mapped.find(|table| table.definition.name == name) {
+                        self.capture.events.truncate(table, &self.source);
+                        return Ok(());
+                    }
                     let definition =
                         self.capture.describe(&name).await?.unwrap_or(Definition { name, ..Definition::default() });
                     let table = self.capture.table(definition)?;

@@ -131,6 +131,7 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
     vec![
         choice("decimal.handling.mode", &["precise", "double", "string"], "The type of DECIMAL values."),
         choice("bigint.unsigned.handling.mode", &["long", "precise"], "BIGINT UNSIGNED as int64 or as a decimal."),
+        choice("tinyint.handling.mode", &["int8", "int16"], "TINYINT as in Debezium 3.7.1 or in older versions."),
         choice("time.precision.mode", &times, "The type of DATE, TIME and DATETIME values."),
         choice("binary.handling.mode", &["bytes", "base64", "base64-url-safe", "hex"], "The type of binary values."),
         choice("json.string.formatting.mode", &["legacy", "database"], "MySQL's JSON without or with its spaces."),

@@ -10,7 +10,7 @@ use super::json;
 use crate::debezium::time::{Date, SECOND_US};
 use crate::debezium::values;
 
-pub(super) const ZERO_DATE: Date = Date { year: 0, month: 0, day: 0 };
+const ZERO_DATE: Date = Date { year: 0, month: 0, day: 0 };
 
 /// A value as the database has it.
 #[derive(Clone, Debug, PartialEq)]

@@ -26,7 +26,13 @@ pub(super) struct Order<'a> {
 
 impl Order<'_> {
     fn names(&self) -> impl Iterator<Item = String> {
-        self.key.iter().map(|index| identifier(&self.table.definition.columns[*index].name))
+        self.key.iter().map(|index| match &self.table.definition.columns[*index] {
+            // Comparisons take the last member of a full SET for a sign.
+            it if it.sql == SqlType::Set && it.labels.len() == 64 => {
+                format!("CAST({} AS UNSIGNED)", identifier(&it.name))
+            }
+            it => identifier(&it.name),
+        })
     }
 
     /// Changes whenever the order does.

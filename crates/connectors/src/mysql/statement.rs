@@ -6,7 +6,10 @@ use connect_api::Bytes;
 
 use super::binlog::Event;
 use super::catalog::Name;
-use super::input::{Input, text};
+use super::input::{Input, bit, text};
+
+/// A bit of the SQL mode.
+const NO_BACKSLASH_ESCAPES: usize = 20;
 
 /// The parts of a QUERY event.
 pub(super) struct Query {
@@ -14,6 +17,8 @@ pub(super) struct Query {
     pub database: String,
     /// The collation whose character set `sql` has.
     pub collation: usize,
+    /// Whether a backslash is an escape in strings.
+    pub has_escapes: bool,
     pub sql: Bytes,
 }
 
@@ -25,11 +30,12 @@ impl Query {
         // LOAD DATA has a longer header.
         input.take(if event.code == 18 { 13 } else { 0 })?;
         let mut variables = Input(input.take(size as usize)?);
+        let mut has_escapes = true;
         // The flags, the SQL mode, the catalog and the auto-increment settings precede the character sets.
         let collation = loop {
             match variables.byte() {
                 Some(0 | 3) => variables.take(4)?,
-                Some(1) => variables.take(8)?,
+                Some(1) => variables.take(8).inspect(|mode| has_escapes = !bit(mode, NO_BACKSLASH_ESCAPES))?,
                 Some(6) => variables.prefixed(1)?,
                 Some(4) => break variables.le(2)? as usize,
                 _ => break 0,
@@ -37,7 +43,7 @@ impl Query {
         };
         let database = text(input.take(length.into())?);
         input.byte()?;
-        Some(Query { thread: thread as u32, database, collation, sql: event.tail(input)? })
+        Some(Query { thread: thread as u32, database, collation, has_escapes, sql: event.tail(input)? })
     }
 }
 
@@ -137,11 +143,12 @@ impl Parser<'_> {
     }
 
     fn has(&self, words: &str) -> bool {
-        tokens(self.rest).any(|token| is(&token, words))
+        self.has_pair(|previous, token| is(token, words) && !is(previous, "."))
     }
 
-    fn has_pair(&self, first: &str, second: &str) -> bool {
-        tokens(self.rest).zip(tokens(self.rest).skip(1)).any(|pair| is(&pair.0, first) && is(&pair.1, second))
+    fn has_pair(&self, test: impl Fn(&Token<'_>, &Token<'_>) -> bool) -> bool {
+        let previous = std::iter::once(Token::default()).chain(tokens(self.rest));
+        previous.zip(tokens(self.rest)).any(|pair| test(&pair.0, &pair.1))
     }
 
     fn word(&mut self) -> String {
@@ -187,12 +194,13 @@ impl Parser<'_> {
     fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
         let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
+        let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
         self.skip("REPLACE ONLINE IGNORE UNIQUE FULLTEXT SPATIAL VECTOR");
         if self.eat("DATABASE SCHEMA") {
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
-            ddl = Ddl { action: "ALTER", names: vec![self.name()], ..Ddl::default() };
+            ddl = Ddl { action: "ALTER", names: vec![self.name()], changes_rows: has_primary, ..Ddl::default() };
         } else if self.eat("TABLE TABLES") {
             ddl.names.push(self.name());
             if action == "CREATE" && self.has("SELECT TABLE") {
@@ -201,7 +209,11 @@ impl Parser<'_> {
             ddl.has_boolean = self.has("BOOL BOOLEAN");
             ddl.changes_rows |= action == "ALTER"
                 && (self.has("MODIFY CHANGE CONVERT TRUNCATE EXCHANGE DISCARD IMPORT DEFAULT AS AUTO_INCREMENT")
-                    || self.has_pair("DROP ADD NOT", "PARTITION PRIMARY NULL"));
+                    || has_primary
+                    || self.has("SERIAL BLACKHOLE")
+                    || self.has_pair(|verb, next| {
+                        is(verb, "DROP RENAME NOT") && !is(next, "INDEX KEY FOREIGN CHECK EXISTS")
+                    }));
             let is_list = action == "DROP" || renames;
             while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
                 if !self.eat("COLUMN INDEX KEY") {

@@ -8,7 +8,7 @@ use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value}
 
 use super::catalog::Definition;
 use super::config::Settings;
-use super::rows::{Cell, ZERO_DATE};
+use super::rows::Cell;
 use super::types::Codec;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
 use crate::debezium::selection::Mask;
@@ -32,7 +32,7 @@ struct Conversion {
 struct Fields {
     schema: Schema,
     conversions: Vec<Conversion>,
-    is_strict: bool,
+    is_key: bool,
 }
 
 /// A captured table. It is built once for each definition.
@@ -46,6 +46,7 @@ pub(super) struct Table {
     pub envelope: Schema,
     key: Fields,
     row: Fields,
+    is_strict: bool,
     settings: Arc<Settings>,
 }
 
@@ -72,11 +73,11 @@ impl Table {
             let field =
                 |it: &Conversion| Field::new(field_name(config, &columns[it.index].name), it.codec.schema.clone());
             let name = schema_name(config, &topic, if is_key { "Key" } else { "Value" });
-            let is_strict = is_key || config.text("event.converting.failure.handling.mode") == "fail";
+
             Ok(Fields {
                 schema: row_schema(name, conversions.iter().map(field))?.with_optional(!is_key),
                 conversions,
-                is_strict,
+                is_key,
             })
         };
         let mut captured = Vec::new();
@@ -99,6 +100,7 @@ impl Table {
             database: definition.name.database.as_str().into(),
             name: definition.name.table.as_str().into(),
             settings: settings.clone(),
+            is_strict: config.text("event.converting.failure.handling.mode") == "fail",
             id: id.into(),
             topic: topic.into(),
             key,
@@ -142,9 +144,13 @@ impl Table {
             let value = match codec.convert(cell, &mut loss) {
                 Some(value) => value,
                 None if matches!(cell, Cell::Null) && codec.schema.optional => Value::Null,
-                None => self.replace(conversion, cell, fields.is_strict)?,
+                None => self.replace(conversion, fields.is_key)?,
             };
             if let Some(loss) = loss {
+                // An unsigned number that becomes negative stays unique.
+                if fields.is_key && !matches!((cell, &value), (Cell::Integer(_), Value::Int64(_))) {
+                    self.check_key(conversion, &format!("has {loss}"))?;
+                }
                 self.warn_once(conversion, 1, "changed", format_args!("a value has {loss}"));
             }
             values.push(match &conversion.mask {
@@ -160,9 +166,10 @@ impl Table {
     }
 
     #[cold]
-    fn replace(&self, conversion: &Conversion, cell: &Cell, is_strict: bool) -> Result<Value> {
-        // Old tables have zero dates in their keys too.
-        if self.row.is_strict || (is_strict && *cell != Cell::DateTime(ZERO_DATE, 0)) {
+    fn replace(&self, conversion: &Conversion, is_key: bool) -> Result<Value> {
+        if is_key {
+            self.check_key(conversion, UNFIT)?;
+        } else if self.is_strict {
             let column = &self.definition.columns[conversion.index].name;
             return Err(Error::fatal(format!("a value of {}.{column} {UNFIT}", self.id)));
         }
@@ -175,6 +182,18 @@ impl Table {
         } else {
             schema.default.clone().unwrap_or_else(|| conversion.codec.zero())
         })
+    }
+
+    /// A changed key is an error, except under Debezium's class name.
+    #[cold]
+    fn check_key(&self, conversion: &Conversion, problem: &str) -> Result<()> {
+        let column = &self.definition.columns[conversion.index].name;
+        let message = format!("rows of {} may share a key, because a value of {column} {problem}", self.id);
+        if self.is_strict || self.settings.config.text("connector.class") == self.settings.connector.name {
+            return Err(Error::fatal(message));
+        }
+        self.warn_once(conversion, 4, "key", message);
+        Ok(())
     }
 
     #[cold]

@@ -115,7 +115,7 @@ impl TableMap {
             // MariaDB logs its own types as binary strings.
             let fits = |known: &Column| match (known.sql, layout.sql) {
                 (SqlType::Uuid | SqlType::Inet, _) => layout.may_be_plugin_type(),
-                (SqlType::Vector, SqlType::Binary) => true,
+                (SqlType::Vector, SqlType::Binary) => known.length == layout.length,
                 (known, logged) => known == logged,
             };
             if let Some(known) = known.iter().find(|known| known.name == column.name && fits(known)) {

@@ -168,8 +168,8 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
     let allowed = || Vec::from_iter(column.labels.iter().map(|label| label.replace(',', "\\,"))).join(",");
     match column.sql {
         SqlType::Integer { width, is_unsigned } => match width + usize::from(is_unsigned) {
-            1 => Schema::of(Type::Int8),
-            2 => Schema::of(Type::Int16),
+            1 if config.text("tinyint.handling.mode") == "int8" => Schema::of(Type::Int8),
+            1 | 2 => Schema::of(Type::Int16),
             3 | 4 => Schema::of(Type::Int32),
             9 if config.text("bigint.unsigned.handling.mode") == "precise" => decimal(20, 0),
             _ => Schema::of(Type::Int64),
