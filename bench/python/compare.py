@@ -49,7 +49,7 @@ class Run:
         for end in ("in", "out"):
             broker.create_topic(f"{self.name}-{end}")
         self.output = TopicPartition(f"{self.name}-out", 0, 0)
-        command = [sys.executable, "-Wignore", applications.__file__, library, workload, self.servers, self.name]
+        command = [sys.executable, applications.__file__, library, workload, self.servers, self.name]
         self.process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL)
         self.producer = Producer({"bootstrap.servers": self.servers, "queue.buffering.max.messages": 0})
         self.consumer = Consumer({"bootstrap.servers": self.servers, "group.id": "bench", "fetch.wait.max.ms": 10,
