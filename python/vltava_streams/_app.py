@@ -293,9 +293,8 @@ class App:
                         deadline = math.inf
                         self.stop()
         except BaseException:
-            # A function may be stuck, so neither this nor the exit waits for the threads.
             if self._instance is not None:
-                self._instance.abort()
+                _process.abandon(self._instance)
             self._finish()
             raise
 

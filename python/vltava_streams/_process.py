@@ -6,10 +6,11 @@ import atexit
 import logging
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from . import _native
 from ._errors import StreamsError
@@ -17,9 +18,11 @@ from ._errors import StreamsError
 logger = logging.getLogger("vltava_streams")
 
 _LOG_INTERVAL_SECONDS = 0.1
+_ABORT_TIMEOUT_SECONDS = 1
 _lock = threading.Lock()
 # How to close each application that has been started. This also keeps it alive.
 _running: dict[object, Callable[[], None]] = {}
+_aborted: list[_native.Instance] = []
 _log_thread: threading.Thread | None = None
 _was_forked_while_running = False
 
@@ -59,6 +62,16 @@ def unregister(app: object) -> None:
     forward_logs()
 
 
+def abandon(instance: _native.Instance) -> None:
+    """Aborts an instance without waiting, since one of its functions may never return."""
+    instance.abort()
+    _aborted[:] = filter(_has_threads, [*_aborted, instance])
+
+
+def _has_threads(instance: _native.Instance) -> bool:
+    return instance.state() not in ("stopped", "failed")
+
+
 def check_not_forked() -> None:
     if _was_forked_while_running:
         raise StreamsError(
@@ -70,6 +83,7 @@ def check_not_forked() -> None:
 def _after_fork() -> None:
     global _lock, _log_thread, _was_forked_while_running
     _was_forked_while_running |= bool(_running)
+    _aborted.clear()
     _lock, _log_thread = threading.Lock(), None
 
 
@@ -81,8 +95,25 @@ def _close_all() -> None:
             logger.exception("the application has failed")
 
 
+def _at_exit() -> None:
+    with suppress(KeyboardInterrupt):
+        _close_all()
+        deadline = time.monotonic() + _ABORT_TIMEOUT_SECONDS
+        while any(map(_has_threads, _aborted)) and time.monotonic() < deadline:
+            time.sleep(0.01)
+        if not any(map(_has_threads, _aborted)):
+            return
+    # The interpreter would crash if it ended while a stream thread runs Python.
+    try:
+        logging.shutdown()
+        sys.stdout.flush()
+    finally:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGINT)
+
+
 os.register_at_fork(after_in_child=_after_fork)
-atexit.register(_close_all)
+atexit.register(_at_exit)
 
 
 @contextmanager
