@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from typing_extensions import assert_type
-
 from vltava_streams import App, Stream, Table, Windowed, col, tumbling
 
 

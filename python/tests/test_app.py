@@ -10,7 +10,6 @@ import time
 from contextlib import contextmanager
 
 import pytest
-
 import vltava_streams as vs
 
 
@@ -111,7 +110,7 @@ def script(new_app, kafka_broker, tmp_path):
             "last = stream.filter(vs.col() == 4).peek(lambda _: print('seen', flush=True) or seen.set())",
         ]
         command = [sys.executable, "-c", "\n".join([*header, *lines]), kafka_broker.bootstrap_servers, tmp_path]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
             try:
                 # After the first commit, only closing commits again.
                 kafka_broker.consume("out", 1, timeout=120)

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from decimal import Decimal
 
 import pytest
-
 import vltava_streams as vs
 from vltava_streams import App, Windowed, agg, col
 from vltava_streams.testing import TestDriver

@@ -12,7 +12,6 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 import pytest
-
 import vltava_streams as vs
 from vltava_streams import App, agg, col
 from vltava_streams.testing import TestDriver
