@@ -17,8 +17,8 @@ from topics import command, consumer, create_topic, expect, position
 
 from mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
 
-DOCUMENTS = int(300_000 * float(os.environ.get("CONNECT_SPEED_SCALE") or 1))
-SIZES = {"small": DOCUMENTS // 10, "large": DOCUMENTS}
+DOCUMENTS = int(60_000 * float(os.environ.get("CONNECT_SPEED_SCALE") or 1))
+SIZES = {"users": DOCUMENTS, "large": DOCUMENTS * 10}
 MODES = {"copy_existing": "MongoDB copy, documents", "timestamp": "MongoDB change stream, events"}
 
 
@@ -27,12 +27,10 @@ class Bench:
         self.node, self.mongo, self.runs = node, mongo, 0
         self.start = json_util.dumps(mongo.client.admin.command("ping")["operationTime"])
         amounts = [bson.Decimal128(f"{it}.25") for it in range(1000)]
-        for collection, count in SIZES.items():
-            mongo.client.bench[collection].insert_many(
-                {"name": f"name {it}", "email": f"user{it}@example.com", "amount": amounts[it % 1000],
-                 "active": it % 2 == 0,
-                 "created": bson.DatetimeMS(1_700_000_000_000 + it), "address": {"city": "Praha", "zip": it % 99_999},
-                 "tags": ["new", "web"]} for it in range(count))
+        mongo.client.bench.users.insert_many(
+            {"name": f"name {it}", "email": f"user{it}@example.com", "amount": amounts[it % 1000],
+             "active": it % 2 == 0, "created": bson.DatetimeMS(1_700_000_000_000 + it),
+             "address": {"city": "Praha", "zip": it % 99_999}, "tags": ["new", "web"]} for it in range(DOCUMENTS))
 
     def rate(self, worker: Worker, mode: str, collection: str) -> float:
         """Records per CPU second."""
@@ -59,7 +57,7 @@ class Bench:
         return count / max(seconds, 0.01)
 
     def measure(self, worker: Worker) -> dict[str, float]:
-        rates = {mode: self.rate(worker, mode, "large") for mode in [*MODES, *MODES]}
+        rates = {mode: self.rate(worker, mode, "users") for mode in [*MODES, *MODES]}
         return rates | {"memory": megabytes(worker, "VmHWM")}
 
 
@@ -68,21 +66,23 @@ def main() -> None:
           Node(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0}, "speed-node") as node,
           replica_set(Path(name), "speed-mongod") as mongo):
         bench = Bench(node, mongo)
-        with Worker(node.folder, node, "vltava", STRINGS) as worker:
-            for mode in [*MODES, *MODES]:
-                bench.rate(worker, mode, "small")
-            few, ours = megabytes(worker, "VmHWM"), bench.measure(worker)
         settings = {**STRINGS, "plugin.path": PLUGINS, "plugin.discovery": "only_scan",
                     "offset.flush.interval.ms": 60_000}
         with ApacheWorker(node.folder, node, "apache", settings, flags=APACHE_JVM) as worker:
             theirs = bench.measure(worker)
+        with Worker(node.folder, node, "vltava", STRINGS) as worker:
+            ours = bench.measure(worker)
+            tenfold = [{"$set": {"n": list(range(10))}}, {"$unwind": "$n"}, {"$unset": ["_id", "n"]}]
+            mongo.client.bench.create_collection("large", viewOn="users", pipeline=tenfold)
+            bench.rate(worker, "copy_existing", "large")
+            many = megabytes(worker, "VmHWM")
     print("| Benchmark | mongo-kafka 2.0.1 | Vltava | Ratio | Target |\n|---|--:|--:|--:|--:|")
     for mode, title in MODES.items():
         ratio = ours[mode] / theirs[mode]
         print(f"| {title} per CPU second | {theirs[mode]:,.0f} | {ours[mode]:,.0f} | {ratio:.1f}x | 3x |")
-    peak, many = theirs["memory"], ours["memory"]
-    print(f"| MongoDB source, peak memory, MB | {peak:,.0f} | {many:,.0f} | {peak / many:.1f}x | 10x |\n")
-    print(f"Vltava's peak is {few:.0f} MB for {SIZES['small']:,} documents and {many:.0f} MB for {DOCUMENTS:,}: "
+    peak, few = theirs["memory"], ours["memory"]
+    print(f"| MongoDB source, peak memory, MB | {peak:,.0f} | {few:,.0f} | {peak / few:.1f}x | 10x |\n")
+    print(f"Vltava's peak is {few:.0f} MB for {DOCUMENTS:,} documents and {many:.0f} MB for {SIZES['large']:,}: "
           f"{many / few:.2f}x, with a target of at most {FLAT}x.\n")
     print(f"measured, with the record counts of {bench.runs} runs verified")
 

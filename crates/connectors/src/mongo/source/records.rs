@@ -139,7 +139,9 @@ impl Records {
                 skip(&error.message);
                 Ok(self.dead_letter(readable(key), value.map_or_else(|| "{}".to_owned(), readable)))
             }
-            Err(error) => Err(Error::fatal(format!("{}: {error}; or set `errors.tolerance=all`", position()))),
+            Err(error) => {
+                Err(Error::fatal(format!("{} is invalid, and `errors.tolerance` is not `all`: {error}", position())))
+            }
         }
     }
 
