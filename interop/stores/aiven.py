@@ -90,6 +90,8 @@ def replicate_diskless(leader: Member, follower: Member, bucket: Path) -> None:
         history.await_replicas(follower)
         history.verify()
         vltava("topics", "delete", "logs", *history.server)
+        # Apache Kafka's shutdown hangs while it is deleting remote segments.
+        eventually("the topic's segments", lambda: list(bucket.glob("clusters/shop-logs-*/0/*.log")), [])
 
 
 def migrate(members: list[Member], bucket: Path) -> None:
@@ -103,8 +105,8 @@ def migrate(members: list[Member], bucket: Path) -> None:
     move(history, second)
     replace(members, first, Kind.VLTAVA)
     move(history, first)
-    move(history, second)
     replicate_diskless(first, second, bucket)
+    move(history, second)
     replace(members, second, Kind.VLTAVA)
     continue_on(history, second)
     expire(history, second, bucket, 2)

@@ -230,7 +230,7 @@ fn readers_and_restores_get_the_last_values_at_every_step_of_a_compaction() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "takes minutes"]
 fn outage_of_an_hour_loses_nothing() {
     let configs = &[("diskless.enable", "true"), ("vltava.diskless.direct", "auto"), ("segment.ms", "60000")];
     let (mut world, mut written) = (diskless(configs), vec!["first".to_owned()]);
