@@ -29,7 +29,7 @@ const UNSUPPORTED: keys::Unsupported = &[
 const TUNING: &str = "max.queue.size max.queue.size.in.bytes poll.interval.ms snapshot.max.threads snapshot.fetch.size \
     snapshot.delay.ms binlog.buffer.size connect.timeout.ms connect.keep.alive connect.keep.alive.interval.ms \
     min.row.count.to.stream.results use.nongraceful.disconnect database.allowPublicKeyRetrieval database.protocol \
-    database.jdbc.driver";
+    database.jdbc.driver binlog.net.read.timeout binlog.net.write.timeout";
 const HISTORY: &str = "schema.history.internal schema.history.internal.kafka.topic \
     schema.history.internal.kafka.bootstrap.servers schema.history.internal.skip.unparseable.ddl \
     database.history.kafka.topic database.history.kafka.bootstrap.servers inconsistent.schema.handling.mode";
@@ -94,7 +94,8 @@ fn connection_keys(connector: MySqlConnector) -> Vec<Key> {
 
 fn binlog_keys() -> Vec<Key> {
     let snapshots = "initial always initial_only no_data schema_only never when_needed recovery schema_only_recovery";
-    let locks = ["minimal", "minimal_percona", "minimal_percona_no_table_locks", "extended", "none"];
+    let locks =
+        ["minimal", "minimal_at_least_once", "minimal_percona", "minimal_percona_no_table_locks", "extended", "none"];
     vec![
         choice("snapshot.mode", &Vec::from_iter(snapshots.split(' ')), "When the connector reads the existing rows."),
         choice("snapshot.locking.mode", &locks, "Whether a snapshot blocks writers for a moment, throughout or never."),
