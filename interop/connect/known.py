@@ -73,13 +73,15 @@ MYSQL = [
     rf'{BINLOG}\S+/uuid_45: "00123e45-\S+ != "123e4567-',
     # Debezium takes these defaults from the DDL's text, with its escapes and in the server's time zone.
     rf"{BINLOG}\S+/(varchar_34|binary_36|timestamp_3[12])/default:",
-    rf"{BINLOG}\S+/columns/(32|33|35|37)/defaultValueExpression:",
+    rf"{BINLOG}\S+/columns/(32|33|35|37|38)/defaultValueExpression:",
     r'mysql default: record \d+ @/value/payload/ddl: "CREATE TABLE `defaults`[^!]*03:02:03',
     # Vltava reads definitions from the server, which adds display widths and lacks a dropped table.
     rf"{BINLOG}\S+/columns/\d/length: null != 11",
     rf'{BINLOG}\S+/tableChanges/0/table: (?=.*"primaryKeyColumnNames": \[])(null != |.* != null)',
     # Debezium's DDL has the row number of the previous change.
     r"(mysql|mariadb) default: record \d+ @/value/payload/source/row: 1 != 0",
+    # Debezium's BEGIN can have an earlier event's time.
+    r"mariadb default transaction: record \d*[13579] @/value/payload/ts_ms:",
     rf"{BINLOG}/offsets/0/offset/vltava_file_id:",
 ]
 

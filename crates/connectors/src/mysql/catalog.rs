@@ -224,7 +224,7 @@ impl Catalog {
             return Some("1970-01-01 00:00:00".to_owned());
         }
         // MariaDB quotes strings.
-        let is_plain = !self.server.is_mariadb || text.parse::<f64>().is_ok() || matches!(sql, SqlType::Bit(_));
+        let is_plain = !self.server.is_mariadb || text.parse::<f64>().is_ok() || text.starts_with("b'");
         match &Vec::from_iter(tokens(&text))[..] {
             _ if is_computed => None,
             _ if is_plain => Some(text.clone()),
