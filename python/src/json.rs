@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use data::decimal::keeps_digits;
+use data::decimal::parts;
 use data::json::{MAX_DEPTH, Scanner, Syntax, write_utf8_string};
 use foldhash::HashMap;
 use pyo3::exceptions::PyValueError;
@@ -58,12 +58,23 @@ fn read(scanner: &mut Scanner<'_>, target: &mut Value) -> data::Result<()> {
             let (text, is_integer) = scanner.number()?;
             let number = match is_integer {
                 true => text.parse().ok().map(Value::Int),
-                false => text.parse::<f64>().ok().filter(|float| keeps_digits(text, *float)).map(Value::Float),
+                false => text.parse::<f64>().ok().filter(|float| prints_as(text, *float)).map(Value::Float),
             };
             number.unwrap_or_else(|| Value::Verbatim(Arc::new(text.to_owned())))
         }
     };
     Ok(())
+}
+
+/// Whether the nearest float is written as the same number. That of 80046999920793.59 is written as 80046999920793.6,
+/// which is another amount for a reader of decimals.
+fn prints_as(text: &str, float: f64) -> bool {
+    if text.len() <= f64::DIGITS as usize && !text.contains(['e', 'E']) {
+        return true;
+    }
+    let significant = |text: &str| parts(text).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned());
+    float.is_finite()
+        && serde_json::to_string(&float).is_ok_and(|it| it == text || significant(&it) == significant(text))
 }
 
 fn read_items(scanner: &mut Scanner<'_>, items: &mut Vec<Value>) -> data::Result<()> {

@@ -138,7 +138,7 @@ def test_decimal_keeps_all_digits_of_a_json_number(model):
 @pytest.mark.parametrize("hint, text", [
     (int, "1.5"), (int, "true"), (int, '"1"'), (str, "null"), (float, "9007199254740993"), (float, "1e999"),
     (Any, "0.12345678901234567890123"), (datetime, '"2026-01-01T00:00:00.000000001Z"'), (tuple[int, int], "[1,2,3]"),
-    (dict[int, int], '{"1": 1, "01": 2}'), (bytes, '"no base64"'), (Literal[1], "true"),
+    (dict[int, int], '{"1": 1, "01": 2}'), (bytes, '"no base64"'), (Literal[1], "true"), (Any, "800469999207935.62"),
 ])
 def test_dataclass_neither_coerces_nor_rounds(hint, text):
     with pytest.raises(ValueError, match="Model.it"):

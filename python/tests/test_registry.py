@@ -62,6 +62,8 @@ def payment(rng):
 
 def test_generated_avro_records_keep_their_bytes(kafka_broker, schema_registry, tmp_path):
     payments = [payment(random.Random(seed)) for seed in range(2000 if os.environ.get("LONG") else 60)]
+    # The nearest floats print with these digits, but also with fewer.
+    payments[0].amount, payments[1].amount = Decimal("80046999920793.59"), Decimal("800469999207935.62")
     serialize = AvroSerializer(SchemaRegistryClient({"url": schema_registry.url}), json.dumps(PAYMENT))
     written = [serialize(asdict(it), SerializationContext("in", "value")) for it in payments]
     app, seen = App("copy", kafka_broker.bootstrap_servers, state_dir=tmp_path), []

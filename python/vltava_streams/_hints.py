@@ -155,7 +155,11 @@ def with_floats(value: Any) -> Any:
         return {key: with_floats(item) for key, item in value.items()}
     if isinstance(value, list):
         return [with_floats(item) for item in value]
-    return exact_float(value) if isinstance(value, Decimal) else value
+    if not isinstance(value, Decimal):
+        return value
+    if Decimal(repr(float(value))) != value:
+        raise ValueError(f"a float would change {value}; read it into a field of the dataclass")
+    return float(value)
 
 
 def _expect(value: Any, *classes: type) -> Any:
