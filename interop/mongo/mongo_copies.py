@@ -266,11 +266,13 @@ def exactly_once_has_each_event_once(rig: Rig) -> None:
         with once.watch(start_at_operation_time=start) as stream:
             expected = [it["_id"] for it in iter(stream.try_next, None)]
         found = [json.loads(it)["_id"] for it in rig.values("once", len(expected))]
-        expect(found == expected, f"{len(found)} events in place of {len(expected)}")
+        first = next((pair for pair in zip(found, expected, strict=False) if pair[0] != pair[1]), None)
+        expect(found == expected, f"{len(found)} events for {len(expected)}; the first difference is {first}")
 
 
 def tls_and_passwords_are_checked(rig: Rig) -> None:
-    folder = rig.node.folder
+    folder = rig.node.folder / "certificates"
+    folder.mkdir()
     script = """key="-x509 -newkey rsa:2048 -nodes"
         openssl req $key -subj /CN=ca -keyout ca.key -out ca.pem
         openssl req $key -subj /CN=db -keyout db.key -out db.crt -CA ca.pem -CAkey ca.key \
@@ -284,7 +286,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
         files = f"&tlsCAFile={folder}/ca.pem&tlsCertificateKeyFile={folder}/db.pem"
         with connect(f"mongodb://{address}{files}") as client:
             client.admin.command("createUser", "app", pwd="hunter2", roles=["root"])
-        stores = {"connection.ssl.truststore": "ca.pem", "connection.ssl.keystore": "db.p12",
+        stores = {"connection.ssl.truststore": f"{folder}/ca.pem", "connection.ssl.keystore": f"{folder}/db.p12",
                   "connection.ssl.keystorePassword": "store"}
         for kind, uri, keys, problem in [
             ("Sink", f"app:hunter2@{address}{files}&socketTimeoutMS=60000", {}, '"error_count": 0'),
