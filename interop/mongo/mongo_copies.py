@@ -264,8 +264,8 @@ def exactly_once_has_each_event_once(rig: Rig) -> None:
                 worker.kill()
                 worker.start()
         with once.watch(start_at_operation_time=start) as stream:
-            expected = [it["_id"] for it in iter(stream.try_next, None)]
-        found = [json.loads(it)["_id"] for it in rig.values("once", len(expected))]
+            expected = [it["_id"]["_data"] for it in iter(stream.try_next, None)]
+        found = [json.loads(it)["_id"]["_data"] for it in rig.values("once", len(expected))]
         first = next((pair for pair in zip(found, expected, strict=False) if pair[0] != pair[1]), None)
         expect(found == expected, f"{len(found)} events for {len(expected)}; the first difference is {first}")
 

@@ -174,7 +174,8 @@ impl Client {
 /// Checks the URI's files, and converts Java's stores. The returned files must stay open until the client exists.
 async fn prepare_tls(context: &ConnectorContext, tls: &mut TlsOptions) -> Result<Vec<File>> {
     for path in tls.ca_file_path.iter_mut().chain(&mut tls.cert_key_file_path) {
-        *path = context.files.resolve(URI, &path.to_string_lossy())?;
+        // The worker allows certificates and keys only for settings of TLS, which it recognizes by their names.
+        *path = context.files.resolve("connection.uri (ssl)", &path.to_string_lossy())?;
     }
     let (config, mut files) = (&context.config, Vec::new());
     let file = |key| config.get(key).map(|path| ConfiguredFile { key, path });
