@@ -300,6 +300,13 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
             result = rig.worker.call("PUT", f"/connector-plugins/Mongo{kind}Connector/config/validate", config)
             errors = [error for it in result["configs"] for error in it["value"]["errors"]]
             expect(problem in json.dumps(result) and "hunter" not in str(errors), f"{uri}: {errors}")
+        # The SQL connectors also take certificates from a URL. They read them before they connect to this closed port.
+        closed = f"127.0.0.1:{server.reserve_port()}/a?user=a&sslmode=verify-ca"
+        for name, option in [("postgresql", "sslrootcert"), ("mysql", "serverSslCert")]:
+            config = {"connector.class": "JdbcSourceConnector", "mode": "bulk", "topic.prefix": "a",
+                      "connection.url": f"jdbc:{name}://{closed}&{option}={folder}/ca.pem"}
+            response = rig.worker.request("PUT", "/connectors/sql/config", config)
+            expect("refused" in str(response.body), f"{name}: {response.body}")
 
 
 CHECKS = [copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,

@@ -9,6 +9,8 @@ use reqwest::Url;
 use super::dialect::Dialect;
 
 pub(super) const URL_KEY: &str = "connection.url";
+/// The worker allows certificates and keys only for settings of TLS, which it recognizes by their names.
+pub(super) const URL_TLS_KEY: &str = "connection.url (ssl)";
 
 /// Parameters of the Java drivers that would change the results or the security, in lower case.
 const UNSUPPORTED: &[&str] = &[

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts};
 use tokio::sync::mpsc;
 
-use super::address::{Address, URL_KEY, invalid};
+use super::address::{Address, URL_TLS_KEY, invalid};
 use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
 use super::limit::Limit;
@@ -78,7 +78,8 @@ fn ssl_mode(address: &Address) -> String {
 fn ssl_options(mode: &str, address: &Address, files: &dyn FileAccess) -> Result<Option<SslOpts>> {
     let mut options = SslOpts::default();
     if let Some(path) = address.parameter("serversslcert") {
-        options = options.with_root_certs(vec![files.resolve(URL_KEY, path)?.into()]).with_disable_built_in_roots(true);
+        options =
+            options.with_root_certs(vec![files.resolve(URL_TLS_KEY, path)?.into()]).with_disable_built_in_roots(true);
     }
     Ok(Some(match mode {
         "disabled" | "disable" => return Ok(None),

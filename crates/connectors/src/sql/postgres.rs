@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{self, Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::address::{Address, URL_KEY, invalid};
+use super::address::{Address, URL_KEY, URL_TLS_KEY, invalid};
 use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
 use super::limit::Limit;
@@ -27,7 +27,7 @@ struct Postgres {
 }
 
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
-    let file = |name| address.parameter(name).map(|path| ConfiguredFile { key: URL_KEY, path });
+    let file = |name| address.parameter(name).map(|path| ConfiguredFile { key: URL_TLS_KEY, path });
     let tls = TlsFiles {
         roots: file("sslrootcert"),
         certificate: file("sslcert"),
