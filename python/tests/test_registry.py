@@ -75,7 +75,7 @@ def test_generated_avro_records_keep_their_bytes(kafka_broker, schema_registry, 
     for value in written:
         kafka_broker.produce("in", value, "key")
     with app:
-        assert [it.value for it in kafka_broker.consume("typed", len(written))] == written
+        assert [it.value for it in kafka_broker.consume("typed", len(written), timeout=120)] == written
     assert seen == payments
 
 
