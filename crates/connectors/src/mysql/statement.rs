@@ -139,7 +139,9 @@ impl Parser<'_> {
 
     /// Moves past the next of these words.
     fn seek(&mut self, words: &str) -> bool {
-        std::iter::from_fn(|| next_token(&mut self.rest)).any(|token| is(&token, words))
+        let mut follows_dot = false;
+        std::iter::from_fn(|| next_token(&mut self.rest))
+            .any(|token| !std::mem::replace(&mut follows_dot, is(&token, ".")) && is(&token, words))
     }
 
     fn has(&self, words: &str) -> bool {
