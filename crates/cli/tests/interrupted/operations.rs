@@ -130,6 +130,7 @@ async fn health_and_safe_to_stop_follow_a_restart() {
     operator.json("health --ignore voter-behind,broker-down", 3).await;
     let ignored = operator.json("health --ignore voter-behind,broker-down,under-replicated", 0).await;
     assert_eq!(errors(&ignored), errors(&health));
+    operator.text("safe-to-stop 1 --ignore quorum-majority,under-min-isr", 2).await;
     assert_eq!(errors(&operator.json("safe-to-stop 1", 3).await), ["quorum-majority", "under-min-isr"]);
     assert_eq!(errors(&operator.json("rebalance", 3).await), ["broker-down"]);
 

@@ -91,9 +91,9 @@ pub(super) struct CheckFlags {
     /// Fail on warnings too.
     #[arg(long)]
     strict: bool,
-    /// Report the findings of these checks, but do not fail on them. For example: disk-low,uneven.
-    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
-    ignore: Vec<String>,
+    /// The checks whose findings do not count. Only `health` offers this, because the others decide what is safe.
+    #[arg(skip)]
+    pub(super) ignore: Vec<String>,
     /// Has no effect, because this command never changes the cluster.
     #[arg(long)]
     dry_run: bool,

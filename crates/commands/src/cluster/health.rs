@@ -24,12 +24,19 @@ Examples:
 pub(super) struct Health {
     #[command(flatten)]
     flags: CheckFlags,
+    /// Report the findings of these checks, but do not fail on them. For example: disk-low,uneven.
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    ignore: Vec<String>,
 }
 
 impl Health {
-    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+    pub(super) async fn run(mut self, admin: &Admin) -> Result<Outcome, Failure> {
         require_brokers(admin)?;
-        let (passed, failed) = ("the cluster is healthy".to_owned(), "the cluster is not healthy".to_owned());
+        let (mut passed, failed) = ("the cluster is healthy".to_owned(), "the cluster is not healthy".to_owned());
+        if !self.ignore.is_empty() {
+            passed += &format!(" (ignored: {})", self.ignore.join(", "));
+        }
+        self.flags.ignore = self.ignore;
         self.flags.run(Verdict { field: "healthy", passed, failed }, async || examine(admin).await).await
     }
 }
