@@ -48,7 +48,9 @@ impl PyAggregator {
                 (row, _) => self.step.owned(&[key, value, row])?,
             };
             match &new {
-                Value::Null => return Err(new.wrong_type("the new aggregate", "return it, or DELETE to delete the row")),
+                Value::Null => {
+                    return Err(new.wrong_type("the new aggregate", "return it, or DELETE to delete the row"));
+                }
                 Value::Object(object) if is_delete(object)? => return Ok(RowAction::Delete),
                 _ => *row = self.codec.as_stored(&self.changelog, new)?,
             }

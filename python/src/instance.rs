@@ -84,8 +84,17 @@ impl PyInstance {
         let tasks = it.tasks.iter().map(|task| {
             (task.subtopology, task.partition, format!("{:?}", task.state).to_lowercase(), task.lag, task.stream_time)
         });
-        let counters =
-            [it.processed, it.dropped, it.late, it.failed, it.missed, it.produced, it.restored, it.commits, it.recoveries];
+        let counters = [
+            it.processed,
+            it.dropped,
+            it.late,
+            it.failed,
+            it.missed,
+            it.produced,
+            it.restored,
+            it.commits,
+            it.recoveries,
+        ];
         (tasks.collect(), it.to_string(), counters)
     }
 }

@@ -179,7 +179,8 @@ impl PyContext {
     }
 
     fn schedule(&self, interval: u64, wall_clock: bool, start: Option<i64>) -> PyResult<PyTimer> {
-        let schedule = if wall_clock { Schedule::wall_clock(ms(interval)) } else { Schedule::stream_time(ms(interval)) };
+        let schedule =
+            if wall_clock { Schedule::wall_clock(ms(interval)) } else { Schedule::stream_time(ms(interval)) };
         let schedule = start.into_iter().fold(schedule, Schedule::starting_at);
         with_context!(self, |cx| Ok(PyTimer(cx.schedule(schedule))))
     }

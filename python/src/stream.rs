@@ -77,7 +77,11 @@ impl PyStream {
     /// Like `filter`, and counts the other records as dropped for a null key or value.
     fn require(&self, keep: PyExpr) -> PyStream {
         self.step("", move |key, value, next| {
-            if keep.of_record(key, value)?.is_true()? { next.forward(key, value) } else { next.drop_null() }
+            if keep.of_record(key, value)?.is_true()? {
+                next.forward(key, value)
+            } else {
+                next.drop_null()
+            }
             Ok(())
         })
     }

@@ -51,6 +51,7 @@ pub use directory::{
 };
 pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
+pub use gap_filler::GapFiller;
 pub use log::{
     Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Gaps, Isolation, Log, LogMemory,
     Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal, Truncated,
@@ -59,6 +60,5 @@ pub use log::{
 pub use log::{CleanerPosition, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
-pub use gap_filler::GapFiller;
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};
 pub use segment::Room;

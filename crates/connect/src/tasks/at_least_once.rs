@@ -43,8 +43,14 @@ impl AtLeastOnce {
         let (jobs, queue) = mpsc::unbounded_channel();
         let (metrics, producer) = (shared.control.metrics.clone(), shared.producer.clone());
         let max_bytes = shared.max_bytes_in_flight.clamp(1, u32::MAX as usize);
-        let acknowledger =
-            Acknowledger { shared, interval, offsets: PendingOffsets::default(), ticket: None, due: None, is_new: true };
+        let acknowledger = Acknowledger {
+            shared,
+            interval,
+            offsets: PendingOffsets::default(),
+            ticket: None,
+            due: None,
+            is_new: true,
+        };
         let _acknowledger = AbortOnDropHandle::new(tokio::spawn(acknowledger.run(queue)));
         AtLeastOnce {
             jobs,

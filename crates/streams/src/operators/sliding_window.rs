@@ -31,7 +31,18 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
         }
         let windows = cx.store(self.state.store)?.fetch(key, time - 2 * difference, time + 1)?;
         let state = &*self.state;
-        let mut step = Step { cx, state, key, fold, windows: &windows, time, difference, close_time, was_added: false, has_failed: false };
+        let mut step = Step {
+            cx,
+            state,
+            key,
+            fold,
+            windows: &windows,
+            time,
+            difference,
+            close_time,
+            was_added: false,
+            has_failed: false,
+        };
         if time < difference {
             step.add_early()?
         } else {

@@ -184,7 +184,11 @@ impl Instance {
     }
 }
 
-fn spawn(host: Option<&dyn Host>, name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StreamsError> {
+fn spawn(
+    host: Option<&dyn Host>,
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, StreamsError> {
     let thread = match host {
         Some(host) => host.spawn(name, Box::new(work)),
         None => runtime::spawn_thread(name, work),
@@ -329,17 +333,21 @@ impl Supervisor<'_> {
         let (instance, mut stop, io) =
             (self.instance.clone(), self.stop.subscribe(), tokio::runtime::Handle::current());
         let signal = stop.clone();
-        self.threads.push(spawn(self.instance.config.host.as_deref(), &format!("streams-{}", thread + 1), move || {
-            let work = async {
-                tokio::select! {
-                    biased;
-                    _ = stop.wait_for(|signal| *signal == Signal::Abort) => Ok(()),
-                    result = Worker::run(instance, storage, thread, signal) => result,
-                }
-            };
-            // The supervisor does not wait for the results of an abort.
-            let _ = ended.send(catch_panic(|| io.block_on(work)));
-        })?);
+        self.threads.push(spawn(
+            self.instance.config.host.as_deref(),
+            &format!("streams-{}", thread + 1),
+            move || {
+                let work = async {
+                    tokio::select! {
+                        biased;
+                        _ = stop.wait_for(|signal| *signal == Signal::Abort) => Ok(()),
+                        result = Worker::run(instance, storage, thread, signal) => result,
+                    }
+                };
+                // The supervisor does not wait for the results of an abort.
+                let _ = ended.send(catch_panic(|| io.block_on(work)));
+            },
+        )?);
         Ok(())
     }
 }
