@@ -133,10 +133,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     pub(super) async fn run(mut self) {
         let ending = std::future::poll_fn(|context| self.poll(context)).await;
         self.commands.close();
-        self.fail_all(&ending);
         if let Ending::Broken(reason) = &ending {
             tracing::debug!(peer = %self.peer, reason, "connection ended");
         }
+        self.fail_all(&ending).await;
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Ending> {
@@ -274,7 +274,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         self.patience.extend(waiting.deadline, waiting.timeout)
     }
 
-    fn fail_all(&mut self, ending: &Ending) {
+    async fn fail_all(mut self, ending: &Ending) {
         let now = Instant::now();
         let peer = self.peer.to_string();
         let reason = match ending {
@@ -291,10 +291,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             let timed_out = RequestError::TimedOut { api, peer: peer.clone(), after: timeout };
             reply.send(Err(if late { timed_out } else { disconnected(api) }));
         }
-        while let Ok(command) = self.commands.try_recv() {
+        self.in_flight.store(0, Ordering::Relaxed);
+        drop(self.stream);
+        // Another thread may hold a place in the closed queue. `recv` waits for its request, and `try_recv` does not.
+        while let Some(command) = self.commands.recv().await {
             command.reply.send(Err(disconnected(command.api)));
         }
-        self.in_flight.store(0, Ordering::Relaxed);
     }
 }
 
@@ -424,6 +426,20 @@ mod tests {
         answer(&mut server, correlation + 1, 0).await;
         let got = asked.await.expect("no panic").expect_err("not its answer");
         assert!(got.to_string().contains("a response out of order"), "{got}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_queued_while_the_connection_closes_fails() {
+        let (connection, server) = connection(&ClientConfig::default());
+        let (sender, mut outcomes) = mpsc::unbounded_channel();
+        let command = connection.command(12, &MetadataRequest::default(), ASKED, Reply::Tagged(7, sender));
+        // These are the two steps of `send`. On another thread, the connection can close between them.
+        let place = connection.0.commands.reserve().await.expect("open");
+        drop(server);
+        connection.0.commands.closed().await;
+        place.send(command.expect("encoded"));
+        let outcome = tokio::time::timeout(ASKED, outcomes.recv()).await;
+        assert!(matches!(outcome, Ok(Some((7, Err(RequestError::Disconnected { .. }))))), "{outcome:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -231,7 +231,8 @@ async fn nothing_is_lost_doubled_or_out_of_order_when_connections_break() {
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(proxy.address())).expect("valid");
     let created = admin.create_topics([vltava_client::NewTopic::new("t", 2, 1)], Execution::Apply).await;
     assert!(created.values().all(Result::is_ok), "{created:?}");
-    let producer = producer(ProducerConfig::new(proxy.address()).batch_size(150usize).linger(Duration::ZERO));
+    let client = ClientConfig::new(&proxy.address()).retry_backoff(Duration::from_millis(2));
+    let producer = producer(ProducerConfig::new(client).batch_size(150usize).linger(Duration::ZERO));
     proxy.break_after(1_500);
     let mut deliveries = Vec::new();
     for number in 0..10_000 {
