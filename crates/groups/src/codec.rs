@@ -149,6 +149,7 @@ mod tests {
             commit_timestamp: 1_000,
             expire_timestamp,
             topic_id: types::Uuid::ZERO,
+            is_local: false,
             order: 0,
         }
     }

@@ -127,7 +127,7 @@ fn route(
     routes
 }
 
-fn leader_of(assigned: &Assigned, source: &Source, topics: &SourceTopics) -> Result<(Address, i32), Stop> {
+pub(super) fn leader_of(assigned: &Assigned, source: &Source, topics: &SourceTopics) -> Result<(Address, i32), Stop> {
     let topic = check_identity(topics.get(&assigned.key.0), assigned.source_topic_id)?;
     let partition = topic.partitions.get(assigned.key.1 as usize).filter(|it| it.partition_index == assigned.key.1);
     let found = partition.and_then(|it| Some((source.brokers.get(&it.leader_id)?.clone(), it.leader_epoch)));

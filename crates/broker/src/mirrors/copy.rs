@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, TimestampMs, Uuid};
 use wire::{Records, fetch_response, metadata_response};
 
+use super::gaps::Gaps;
 use super::settings::MirrorSettings;
 use super::{Key, SharedProgress, source, tombstones};
 use crate::directories::Directories;
@@ -40,6 +41,14 @@ impl From<Refusal> for Stop {
 
 fn fail(cause: String) -> Stop {
     Stop::Fail(format!("{cause}: {REMEDY}").into())
+}
+
+pub(super) fn missed_tombstones(cause: &str) -> Stop {
+    let message = format!(
+        "{cause}, so compaction may have removed tombstones or transaction markers: delete the topic here to copy it \
+         again, or set compaction.gaps.allowed=true and run `vltava mirrors resume`"
+    );
+    Stop::Fail(message.into())
 }
 
 /// Checks that the source has the topic that was copied so far.
@@ -81,6 +90,7 @@ pub(super) struct Progress {
     pub(super) diverged_at: Offset,
     /// See [`key::RESUMED`].
     resumed: i64,
+    pub(super) gaps: Gaps,
 }
 
 impl Progress {
@@ -97,6 +107,7 @@ impl Progress {
             has_failed: false,
             diverged_at: NO_OFFSET,
             resumed: stored.number(key::RESUMED),
+            gaps: Gaps::default(),
         }
     }
 
@@ -107,6 +118,11 @@ impl Progress {
 
     pub(super) fn resume(&self, stored: &MirroredTopic, partition: i32) -> Progress {
         Progress { complete_ms: self.complete_ms, has_started: self.has_started, ..Progress::new(stored, partition) }
+    }
+
+    /// Whether the copy runs, and has caught up since its last gap.
+    pub(super) fn has_passed_gaps(&self) -> bool {
+        self.error.is_empty() && self.caught_up_ms >= Some(self.gaps.seen_ms)
     }
 
     fn observe(&mut self, source_end: Offset, log_end: Offset, at_ms: TimestampMs) {
@@ -198,6 +214,8 @@ pub(super) struct Cursor {
     starts_at: Option<Offset>,
     /// The source's log start offset and high watermark in the last response, if that had no error.
     confirmed: Option<(Offset, Offset)>,
+    /// The next batches have a gap, and wait for [`super::gaps::mark`].
+    pub(super) needs_mark: bool,
 }
 
 /// What the cursors use of their fetcher.
@@ -210,7 +228,7 @@ pub(super) struct Round<'a> {
 
 impl Cursor {
     pub(super) fn new(assigned: Assigned) -> Cursor {
-        Cursor { assigned, end: 0, unverified: None, starts_at: None, confirmed: None }
+        Cursor { assigned, end: 0, unverified: None, starts_at: None, confirmed: None, needs_mark: false }
     }
 
     /// Continues at the log end, and compares the last batch first.
@@ -350,13 +368,13 @@ impl Cursor {
             progress.complete_ms = round.sent_ms;
         }
         let is_late = self.assigned.tombstone_ms.is_some_and(|kept| round.sent_ms - progress.complete_ms > kept);
-        if has_gap && is_late && !round.settings.allows_compaction_gaps {
-            return Err(Stop::Fail(
-                "the copy was behind for longer than the source's delete.retention.ms, so compaction may have removed \
-                 tombstones or transaction markers: delete the topic here to copy it again, or set \
-                 compaction.gaps.allowed=true and run `vltava mirrors resume`"
-                    .into(),
-            ));
+        if has_gap && !is_new && !round.settings.allows_compaction_gaps {
+            if is_late {
+                return Err(missed_tombstones("the copy was behind for longer than the source's delete.retention.ms"));
+            }
+            if !progress.gaps.admit(self.assigned.epoch, next, round.sent_ms) {
+                (self.needs_mark, bytes, next, count, newest_ms) = (true, 0..0, start, 0, None);
+            }
         }
         progress.newest_ms = newest_ms.unwrap_or(progress.newest_ms);
         let restart_at = Some(start).filter(|start| *start != self.end);

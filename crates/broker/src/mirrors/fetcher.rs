@@ -15,12 +15,13 @@ use wire::{ApiKey, FetchRequest, FetchResponse};
 
 use super::copy::{Assigned, Cursor, Round, Stop};
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
-use super::{Mirrors, Result, Running, configs, tombstones};
+use super::{Mirrors, Result, Running, configs, gaps, tombstones};
 use crate::peers::{Address, Connection, PeerError};
 use crate::tasks::{self, Alarm};
 
 const MAX_WAIT: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(50);
 /// The limits of one response. The source exceeds them for a single batch that is larger.
 const MAX_BYTES: i64 = 16 << 20;
 const MAX_PARTITION_BYTES: i32 = 4 << 20;
@@ -42,6 +43,8 @@ pub(super) struct Fetcher {
     trouble: Arc<Notify>,
     memory_bytes: i64,
     fetches: usize,
+    /// The partitions of the last response that wait for [`gaps::mark`].
+    unmarked: Vec<Assigned>,
     confirm_at: Duration,
 }
 
@@ -72,6 +75,7 @@ impl Fetcher {
             trouble: trouble.clone(),
             memory_bytes: mirrors.parts.logs.settings.get_long("vltava.mirror.memory.bytes"),
             fetches: 0,
+            unmarked: Vec::new(),
             confirm_at: Duration::ZERO,
         }
     }
@@ -141,10 +145,23 @@ impl Fetcher {
             if !out_of_range.is_empty() {
                 self.move_into_range(out_of_range).await?;
             }
+            if !self.unmarked.is_empty() {
+                self.mark_gaps().await?;
+            }
             if !pause.is_zero() {
                 tasks::sleep(pause).await;
             }
         }
+    }
+
+    /// The next fetch returns the same batches again.
+    async fn mark_gaps(&mut self) -> Result<()> {
+        match gaps::mark(&self.mirrors, &self.running.name, &std::mem::take(&mut self.unmarked)).await {
+            Err(error) if error.code == ErrorCode::InvalidUpdateVersion => tasks::sleep(CONFLICT_BACKOFF).await,
+            result => result?,
+        }
+        self.session.reset();
+        Ok(())
     }
 
     fn reset_all(&mut self) {
@@ -231,6 +248,9 @@ impl Fetcher {
                     continue;
                 }
                 let result = self.cursors[index].apply(&round, fetched);
+                if std::mem::take(&mut self.cursors[index].needs_mark) {
+                    self.unmarked.push(self.cursors[index].assigned.clone());
+                }
                 self.note_result(index, result.map(|appended| bytes += appended as u64));
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ partition/mirror.rs
+//!                    gaps ─▶ compare
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
 //!  any broker:       admin ─▶ describe, promote, failback
 //! ```
@@ -14,12 +15,14 @@ mod acls;
 mod admin;
 mod assign;
 mod cleanup;
+mod compare;
 mod configs;
 mod copy;
 mod deleted_groups;
 mod describe;
 mod failback;
 mod fetcher;
+mod gaps;
 mod gather;
 mod local;
 mod offsets;
@@ -55,6 +58,7 @@ use crate::peers::{Peers, Pool, Role};
 use crate::tasks::{self, BoxFuture, Group};
 pub(crate) use cleanup::defer_retention;
 use copy::Progress;
+pub(crate) use offsets::epoch_to_commit;
 use settings::MirrorSettings;
 use source::Source;
 use view::View;
@@ -99,7 +103,6 @@ pub(crate) struct Mirrors {
     running: Mutex<BTreeMap<Str, Arc<Running>>>,
     /// The fetchers of all mirrors, which divide `vltava.mirror.memory.bytes` among them.
     fetchers: AtomicUsize,
-    commits: Mutex<offsets::OwnCommits>,
 }
 
 /// A mirror's state in the memory of one broker.
@@ -124,13 +127,7 @@ impl fmt::Debug for Mirrors {
 impl Mirrors {
     pub(crate) fn new(parts: MirrorParts) -> Arc<Mirrors> {
         let brokers = Pool::new(parts.peers.clone(), Role::Broker, MAX_IN_FLIGHT);
-        Arc::new(Mirrors {
-            parts,
-            brokers,
-            running: Mutex::default(),
-            fetchers: AtomicUsize::new(0),
-            commits: Mutex::default(),
-        })
+        Arc::new(Mirrors { parts, brokers, running: Mutex::default(), fetchers: AtomicUsize::new(0) })
     }
 
     /// Starts the tasks of each mirror, and again when its settings change.
@@ -143,9 +140,6 @@ impl Mirrors {
             drop(image);
             started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
             self.running.lock().retain(|name, _| wanted.contains_key(name));
-            if wanted.is_empty() {
-                self.commits.lock().clear();
-            }
             for (name, settings) in wanted {
                 started.entry(name.clone()).or_insert_with(|| (settings.clone(), self.start(&name, &settings)));
             }
@@ -176,6 +170,7 @@ impl Mirrors {
         };
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.name.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(gaps::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
     }
 

@@ -1,12 +1,13 @@
 //! Copies the committed offsets of groups. The mirror's coordinator reads them at the source and limits them to the
 //! copied records. Each group's coordinator then commits them, without a leader epoch, unless the group has members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use groups::{
     Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, GroupCoordinator, OffsetAndMetadata,
 };
-use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str, TimestampMs};
+use metadata::ClusterImage;
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
 
@@ -23,35 +24,38 @@ const GROUPS_AT_ONCE: usize = 50;
 const OFFSETS_AT_ONCE: usize = 200;
 /// Unchanged offsets are committed again after at most this time, so that they do not expire.
 const MAX_REFRESH_MS: i64 = 3_600_000;
-const MAX_OWN_COMMITS: usize = 100_000;
 
-/// By group and partition, the last offset that a mirror has committed on this broker, with the time and the
-/// coordinator's epoch.
-pub(super) type OwnCommits = BTreeMap<(Str, Key), (Offset, TimestampMs, Option<LeaderEpoch>)>;
+/// The leader epoch for a client's commit. Without one, the offset of a mirrored topic would look like a copy.
+pub(crate) fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch) -> LeaderEpoch {
+    if epoch < 0 && image.read_only_topic(topic).is_some() { CommitPartition::LOCAL } else { epoch.max(NO_EPOCH) }
+}
+
+/// Whether the record itself shows that a client has committed it since the topic joined the mirror.
+fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    (own.is_local || own.leader_epoch != NO_EPOCH || own.expire_timestamp.is_some())
+        && own.commit_timestamp > rewound_ms
+}
 
 /// A group at its coordinator in this cluster.
 struct LocalGroup {
     has_members: bool,
     had_members: bool,
-    /// The partitions in which a client is known to have overwritten the mirror's offset.
-    overwritten: BTreeSet<Key>,
     offsets: BTreeMap<Key, OffsetAndMetadata>,
 }
 
 impl LocalGroup {
     /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
     /// existed before, former members do not show that.
-    fn has_committed(&self, key: &Key, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
         let by_member = self.has_members || (self.had_members && rewound_ms < 0);
-        (by_member || self.overwritten.contains(key) || own.leader_epoch != NO_EPOCH)
-            && own.commit_timestamp > rewound_ms
+        is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
     }
 
     /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
         let key = (copied.topic.clone(), copied.partition);
         let Some(own) = self.offsets.get(&key) else { return true };
-        let has_moved = self.has_committed(&key, own, rewound_ms) && !is_active_at_source;
+        let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
         copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
     }
@@ -123,41 +127,14 @@ impl Mirrors {
 
     /// `None` if the group's coordinator is elsewhere or still loading.
     fn local_group(&self, id: &Str) -> Option<LocalGroup> {
-        let mut group: LocalGroup = self.parts.groups.look_at(id, self.offsets_partitions(), |ledger, soft| {
+        self.parts.groups.look_at(id, self.offsets_partitions(), |ledger, soft| {
             let (overview, offsets) = (ledger.overview(soft, id), ledger.committed_offsets(soft, id));
             Some(LocalGroup {
                 has_members: overview.as_ref().is_some_and(|it| it.1 > 0),
                 had_members: overview.is_some_and(|it| !it.0.protocol_type.is_empty()),
-                overwritten: BTreeSet::new(),
                 offsets: offsets.map(|(topic, number, it)| ((topic.clone(), number), it.clone())).collect(),
             })
-        })?;
-        let (current_epoch, commits) = (self.coordinator_epoch(id), self.commits.lock());
-        for (key, own) in &group.offsets {
-            if let Some(&(offset, at_ms, epoch)) = commits.get(&(id.clone(), key.clone()))
-                && epoch == current_epoch
-                && own.commit_timestamp > at_ms
-                && own.offset != offset
-            {
-                group.overwritten.insert(key.clone());
-            }
-        }
-        Some(group)
-    }
-
-    fn coordinator_epoch(&self, id: &Str) -> Option<LeaderEpoch> {
-        self.image().partition(CONSUMER_OFFSETS, partition_of(id, self.offsets_partitions())).map(|it| it.leader_epoch)
-    }
-
-    fn remember(&self, id: &Str, commits: &[Commit]) {
-        let (epoch, now_ms, id) = (self.coordinator_epoch(id), self.now_ms(), id.detached());
-        let mut known = self.commits.lock();
-        for it in commits {
-            known.insert((id.clone(), (it.topic.detached(), it.partition)), (it.offset, now_ms, epoch));
-            if known.len() > MAX_OWN_COMMITS {
-                known.pop_first();
-            }
-        }
+        })
     }
 
     fn group_ids(&self) -> Vec<Str> {
@@ -190,7 +167,7 @@ impl Mirrors {
             own.offset >= 0
                 && topics.binary_search(topic).is_ok()
                 && source.commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
-                && !local.has_committed(&(topic.clone(), *number), own, self.rewound_ms(topic))
+                && !local.has_committed(own, self.rewound_ms(topic))
         });
         Ok(offsets)
     }
@@ -247,7 +224,8 @@ impl Mirrors {
             let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
                 !local.has_members && local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic))
             });
-            self.begin_commit(id, &taken, &mut pending);
+            let stays_local = |it: &Commit| self.client_offset(&local, it) == Some(it.offset);
+            self.begin_commit(id, &taken, stays_local, &mut pending);
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
             if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) < Some(it.offset)) {
@@ -284,7 +262,8 @@ impl Mirrors {
             });
             let commits: Vec<_> = outside.collect();
             if !local.has_members {
-                self.begin_commit(&id, &commits, &mut pending);
+                let stays_local = |it: &Commit| task.kind != REWIND && self.client_offset(&local, it).is_some();
+                self.begin_commit(&id, &commits, stays_local, &mut pending);
             } else if task.kind == REWIND && !commits.is_empty() {
                 return Err(unavailable(format!(
                     "group {id} has read truncated records: stop its members in this cluster"
@@ -294,15 +273,26 @@ impl Mirrors {
         finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
     }
 
-    fn begin_commit(&self, group_id: &Str, commits: &[Commit], pending: &mut Pending) {
+    /// The client's offset that this commit replaces. A refresh or a clamp must not turn it into a copy.
+    fn client_offset(&self, group: &LocalGroup, commit: &Commit) -> Option<Offset> {
+        let own = group.offsets.get(&(commit.topic.clone(), commit.partition))?;
+        is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own.offset)
+    }
+
+    fn begin_commit(
+        &self,
+        group_id: &Str,
+        commits: &[Commit],
+        stays_local: impl Fn(&Commit) -> bool,
+        pending: &mut Pending,
+    ) {
         let image = self.image();
         for commits in commits.chunks(OFFSETS_AT_ONCE) {
-            self.remember(group_id, commits);
             let topics = commits.chunk_by(|a, b| a.topic == b.topic).filter_map(|of_topic| {
                 let partitions = of_topic.iter().map(|it| CommitPartition {
                     partition: it.partition,
                     offset: it.offset,
-                    leader_epoch: NO_EPOCH,
+                    leader_epoch: if stays_local(it) { CommitPartition::LOCAL } else { NO_EPOCH },
                     metadata: Some(it.metadata.detached()),
                 });
                 let topic = image.topic(&of_topic[0].topic)?;

@@ -16,7 +16,7 @@ use super::settings::Patterns;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, cleanup, invalid, source_groups, topics};
+use super::{Key, Mirrors, Result, cleanup, gaps, invalid, source_groups, topics};
 use crate::tasks;
 
 /// How long one request waits for the topics to become writable.
@@ -76,6 +76,9 @@ impl Mirrors {
                 let note =
                     format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
                 response.notes.push(note.into());
+            }
+            if !is_planned {
+                response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
             }
             if request.dry_run || !response.blockers.is_empty() {
                 return Ok(respond(response, &view, &status, &selection));
@@ -188,7 +191,7 @@ impl Mirrors {
                     .find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
                 false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
             };
-            blockers.extend(reason.map(Str::from));
+            blockers.extend(reason.map(Str::from).or_else(|| gaps::warning(topic)));
         }
         if blockers.is_empty() && !request.dry_run {
             // From the next version on, no older copy of the offsets can overwrite the final one.

@@ -71,6 +71,11 @@ pub struct CommitPartition {
     pub metadata: Option<Str>,
 }
 
+impl CommitPartition {
+    /// As the leader epoch, this is stored as -1 and sets [`OffsetAndMetadata::is_local`].
+    pub const LOCAL: LeaderEpoch = LeaderEpoch::MIN;
+}
+
 /// What became of the offsets of one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedTopic {
@@ -254,6 +259,7 @@ impl Turn<'_> {
                 None => command.retention_ms.map(|retention_ms| now_ms.saturating_add(retention_ms)),
             },
             topic_id: topic.topic_id,
+            is_local: partition.leader_epoch == CommitPartition::LOCAL,
             order: 0,
         };
         match command.transaction {

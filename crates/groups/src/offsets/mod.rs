@@ -22,6 +22,9 @@ pub use topics_deleted::DeletedTopic;
 use records::OffsetCommitValue;
 use types::{ErrorCode, LeaderEpoch, NO_TIMESTAMP, Offset, Str, TimestampMs, Uuid};
 
+/// The empty tagged field of an offset record that stores [`OffsetAndMetadata::is_local`]. Apache Kafka ignores it.
+const LOCAL_TAG: u32 = 10143;
+
 /// The committed offsets of all groups.
 pub(crate) type Offsets = ByPartition<OffsetAndMetadata>;
 
@@ -40,6 +43,8 @@ pub struct OffsetAndMetadata {
     pub expire_timestamp: Option<TimestampMs>,
     /// The topic it was committed for, if that was known; zero if not.
     pub topic_id: Uuid,
+    /// A client committed it without a leader epoch while the topic was mirrored. Not stored with an expiry time.
+    pub is_local: bool,
     /// The place of its record among those applied: the later of two wins.
     pub(crate) order: u64,
 }
@@ -53,12 +58,13 @@ impl OffsetAndMetadata {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: Some(value.expire_timestamp).filter(|&at| at >= 0),
             topic_id: value.topic_id,
+            is_local: value.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOCAL_TAG),
             order,
         }
     }
 
     pub(crate) fn to_value(&self) -> OffsetCommitValue {
-        OffsetCommitValue {
+        let mut value = OffsetCommitValue {
             offset: self.offset,
             leader_epoch: self.leader_epoch,
             metadata: self.metadata.clone(),
@@ -66,7 +72,12 @@ impl OffsetAndMetadata {
             expire_timestamp: self.expire_timestamp.unwrap_or(NO_TIMESTAMP),
             topic_id: self.topic_id,
             ..Default::default()
+        };
+        // An expiry time needs version 1, which has no tagged fields.
+        if self.is_local && self.expire_timestamp.is_none() {
+            value.unknown_tags.push(LOCAL_TAG, bytes::Bytes::new());
         }
+        value
     }
 }
 

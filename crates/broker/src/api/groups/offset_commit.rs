@@ -14,6 +14,7 @@ use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::ask;
+use crate::mirrors::epoch_to_commit;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -103,7 +104,7 @@ fn checked(context: &Context, asked: Asked, answer: &mut Topic) -> Option<Commit
         partitions.push(CommitPartition {
             partition: partition.partition_index,
             offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
+            leader_epoch: epoch_to_commit(&image, &name, partition.committed_leader_epoch),
             metadata: partition.committed_metadata,
         });
     }

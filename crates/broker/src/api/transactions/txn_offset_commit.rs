@@ -18,6 +18,7 @@ use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use super::ask::UNEXPECTED;
 use super::inclusion::{Inclusion, include};
 use crate::coordinator::{Terms, partition_of};
+use crate::mirrors::epoch_to_commit;
 use crate::request::Context;
 
 /// Offsets carry no sequence number.
@@ -88,7 +89,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mu
             partitions.push(CommitPartition {
                 partition: number,
                 offset: partition.committed_offset,
-                leader_epoch: partition.committed_leader_epoch,
+                leader_epoch: epoch_to_commit(&image, &asked.name, partition.committed_leader_epoch),
                 metadata: partition.committed_metadata.clone(),
             });
         }

@@ -19,7 +19,7 @@ impl World {
     }
 
     /// Appends without a transaction coordinator.
-    fn append_batch(&mut self, builder: BatchBuilder) {
+    pub(super) fn append_batch(&mut self, builder: BatchBuilder) {
         let (leader, batch) = (self.leader(TOPIC, 0), builder.build().unwrap());
         self.complete(
             async move { leader.append_own(None, &batch, storage::Origin::Replication, None).map(drop).unwrap() },
@@ -190,7 +190,7 @@ fn deletion_of_a_group_follows_the_source_but_that_of_its_topic_does_not() {
     pair.source().call(2, wire::DeleteGroupsRequest { groups_names, ..Default::default() });
     pair.target().restart(1);
     pair.target().run_for(3_000);
-    pair.target().until_blocked(&action(FORTH, "promote"), "group local has offsets of t here that the source lacks");
+    pair.target().until_done(&MirrorRequest { dry_run: true, ..action(FORTH, "promote") });
     pair.source().delete_topic();
     pair.source().run_for(2_000);
     pair.source().stop(1);
@@ -200,16 +200,41 @@ fn deletion_of_a_group_follows_the_source_but_that_of_its_topic_does_not() {
 }
 
 #[test]
-fn consumer_without_leader_epochs_keeps_the_offset_that_it_has_committed_here() {
-    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
-    pair.source().commit_offset("g", 1);
+fn consumer_without_leader_epochs_keeps_its_offset_through_refreshes_and_a_change_of_coordinator() {
+    let target = Shape { settings: vec![("offsets.retention.minutes", "1")], ..single() };
+    let pair = pair_of(&single(), &target, &[]).copy(&[]);
+    let groups = ["ahead", "level", "copied"];
+    groups.into_iter().for_each(|group| pair.source().commit_offset(group, 1));
     pair.source().run_for(3_000);
-    pair.target().commit_in_epoch("g", 2, -1);
-    pair.source().run_for(2_000);
-    pair.source().call(2, wire::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() });
+    pair.target().commit_in_epoch("ahead", 2, -1);
+    pair.target().commit_in_epoch("level", 1, -1);
+    pair.run("pause");
+    pair.source().run_for(20_000);
+    pair.run("resume");
+    pair.source().run_for(16_000);
+    pair.target().stop(1);
+    groups.into_iter().for_each(|group| pair.source().commit_offset(group, 0));
+    pair.target().restart(1);
+    pair.source().run_for(3_000);
+    assert_eq!(groups.map(|group| pair.target().group_offset(group, TOPIC)), [2, 1, 0]);
+    let groups_names = groups.map(Into::into).to_vec();
+    pair.source().call(2, wire::DeleteGroupsRequest { groups_names, ..Default::default() });
     pair.source().run_for(2_000);
     pair.run("promote");
-    assert_eq!(pair.target().group_offset("g", TOPIC), 2);
+    assert_eq!(groups.map(|group| pair.target().group_offset(group, TOPIC)), [2, 1, -1]);
+}
+
+#[test]
+fn copied_offset_that_the_source_lacks_blocks_a_promotion() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    let alter = |excluded| with_settings(action(FORTH, "alter"), &[("groups.exclude", excluded)]);
+    pair.source().commit_offset("g", 2);
+    pair.source().run_for(3_000);
+    pair.target().until_done(&alter("g"));
+    pair.source().run_for(2_000);
+    pair.source().call(2, wire::DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() });
+    pair.target().until_done(&alter("other"));
+    pair.target().until_blocked(&action(FORTH, "promote"), "group g has offsets of t here that the source lacks");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Directed runs of a mirror: what follows the source, what stops a topic, and the way back.
 
+mod compaction;
 mod losses;
 
 use metadata::ConfigResource;
