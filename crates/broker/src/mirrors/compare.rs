@@ -133,7 +133,9 @@ impl Comparison<'_> {
             }
             tasks::sleep(POLL_INTERVAL).await;
         }
-        Ok(self.copy.partition.log().last_stable_offset())
+        // Unlike `last_stable_offset`, a read cannot see the new high watermark with an older last stable offset.
+        let (log, end) = (self.copy.partition.log(), self.copy.partition.log_end());
+        Ok(log.read(end, 0, false, storage::Isolation::LastStable).map_err(retry)?.last_stable_offset)
     }
 
     async fn source_has(&mut self, offset: Offset) -> Result<bool, Stop> {
