@@ -28,6 +28,9 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
     let mut clients = Clients::new(servers);
     (clients.pause, clients.readers_protocol) = (PAUSE, GroupProtocol::Consumer);
     clients.create_topics(3).await;
+    // Until a new leader is ready, Apache Kafka can reject a producer's first batch and accept its second.
+    let admin = clients.admin();
+    tokio::time::timeout(PATIENCE, ends(&admin, IsolationLevel::ReadUncommitted)).await.expect("the leaders are ready");
     let load = Load::start(&clients, SEED, python.as_deref());
     loop {
         if tokio::time::timeout(PATIENCE, advance(&clients.admin())).await.is_err() {
