@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+import mysql_edges
 import mysql_failures
 from crashes import NODE_SETTINGS, QUICK_RECOVERY
 from mysql_failures import TABLE
@@ -240,8 +241,10 @@ def merged_keys(it: Pipeline) -> None:
     it.fails("share a key")
 
 
-SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged]
-ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_failures.SCENARIOS]
+SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
+                                           mysql_edges.swapped]
+ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
+       *mysql_failures.SCENARIOS]
 
 
 def main() -> int:

@@ -100,23 +100,38 @@ def incremental(it: Pipeline) -> None:
         versions[row["id"]] = row["n"]
 
 
-def invisible(it: Pipeline) -> None:
-    """An incremental snapshot waits for a commit that is streamed but not yet visible."""
+@contextlib.contextmanager
+def invisible_update(it: Pipeline, pool: ThreadPoolExecutor) -> Iterator[None]:
+    """An update of `v` is streamed, and waits for a semisynchronous replica."""
     it.sql("CREATE TABLE v (id int PRIMARY KEY, n int); INSERT INTO v VALUES (1, 0)")
     it.stream()
     prefix = "SET GLOBAL rpl_semi_sync_" + ("master" if it.server.is_mariadb else "source")
     if not it.sql("SHOW VARIABLES LIKE 'rpl_semi_sync%'"):
         it.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
     it.sql(f"{prefix}_wait_point = AFTER_SYNC; {prefix}_timeout = 600000; {prefix}_enabled = 1")
-    with ThreadPoolExecutor() as pool:
-        try:
-            pool.submit(it.sql, "UPDATE v SET n = 1")
-            wait_for("the invisible update", lambda: it.copy("v")[0]["n"])
-            command = pool.submit(it.snapshot, f"{it.name}.v", "--wait")
-            it.shows("incremental_snapshot_delay")
-        finally:
-            it.sql(f"{prefix}_enabled = 0")
-        command.result().check_returncode()
+    try:
+        pool.submit(it.sql, "UPDATE v SET n = 1")
+        wait_for("the invisible update", lambda: it.copy("v")[0]["n"])
+        yield
+    finally:
+        it.sql(f"{prefix}_enabled = 0")
+
+
+def invisible(it: Pipeline) -> None:
+    """An incremental snapshot waits for a commit that is streamed but not yet visible."""
+    with ThreadPoolExecutor() as pool, invisible_update(it, pool):
+        command = pool.submit(it.snapshot, f"{it.name}.v", "--wait")
+        it.shows("incremental_snapshot_delay")
+    command.result().check_returncode()
+    it.check_copy("v")
+
+
+def waiting(it: Pipeline) -> None:
+    """A restart does not mistake such a commit for a reset of the binlog."""
+    with ThreadPoolExecutor() as pool, invisible_update(it, pool):
+        it.stop()
+        it.start()
+        wait_for("the start", lambda: it.details().get("phase") == "streaming" or it.task().get("trace"))
     it.check_copy("v")
 
 
@@ -167,10 +182,9 @@ def positions(it: Pipeline) -> None:
     it.check_copy()
 
 
-def failover(it: Pipeline) -> None:
-    """The connector waits for a replica that is behind, and continues there without a gap or a repeat."""
-    primary = it.server
-    it.sql(TABLE)
+@contextlib.contextmanager
+def replica_of(primary: MySql) -> Iterator[MySql]:
+    """A copy that waits for START REPLICA."""
     primary.stop()
     with MySql(primary.folder, primary.kind, primary) as replica:
         primary.start()
@@ -178,6 +192,38 @@ def failover(it: Pipeline) -> None:
         replica.sql(f"SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; CHANGE {source}, MASTER_USE_GTID = slave_pos"
                     if primary.is_mariadb else
                     f"CHANGE REPLICATION {source.replace('MASTER', 'SOURCE')}, SOURCE_AUTO_POSITION = 1")
+        yield replica
+
+
+def split(it: Pipeline) -> None:
+    """After a failover within a transaction, the connector waits for that transaction and repeats none of it."""
+    mode = "event.converting.failure.handling.mode"
+    it.sql("CREATE TABLE t (id int PRIMARY KEY, d date, note text)")
+    with replica_of(it.server) as replica, exactly_once(it):
+        it.stream({"max.batch.size": 7, mode: "fail"})
+        replica.sql("START REPLICA")
+        wait_for("the replica", lambda: replica.sql("SELECT * FROM zz_marks", it.name))
+        replica.sql("STOP REPLICA")
+        it.sql(f"""SET {'binlog_annotate_row_events' if replica.is_mariadb else 'binlog_rows_query_log_events'} = 1;
+                   INSERT INTO t SELECT n, IF(n = 90, 0, NULL), REPEAT('x', 500) FROM {numbers(1, 99)} ORDER BY n""")
+        it.fails("zero date")
+        expect(bool(it.events()), "no part of the transaction was committed")
+        it.server = replica
+        it.start({"database.port": replica.port, mode: "warn"})
+        it.shows("let it catch up")
+        replica.sql("START REPLICA")
+        wait_for("the replica", lambda: it.sql("SELECT * FROM t"))
+        it.catch_up()
+        it.stop()
+    ids = [event["after"]["id"] for event in it.events()]
+    expect(ids == list(range(1, 100)), str(ids))
+
+
+def failover(it: Pipeline) -> None:
+    """The connector waits for a replica that is behind, and continues there without a gap or a repeat."""
+    primary = it.server
+    it.sql(TABLE)
+    with replica_of(primary) as replica:
         it.stream()
         it.sql("INSERT INTO t VALUES (1, 0, ''); FLUSH BINARY LOGS")
         it.sql("XA START 'f'; INSERT INTO t VALUES (3, 0, ''); XA END 'f'; XA PREPARE 'f'")
@@ -209,4 +255,5 @@ def reset(it: Pipeline) -> None:
     it.fails("was reset")
 
 
-SCENARIOS: list[Callable[[Pipeline], None]] = [kills, kills_once, incremental, invisible, positions, failover, reset]
+SCENARIOS: list[Callable[[Pipeline], None]] = [
+    kills, kills_once, incremental, invisible, waiting, positions, split, failover, reset]

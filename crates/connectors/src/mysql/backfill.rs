@@ -144,15 +144,22 @@ impl Backfill {
     }
 
     async fn emit(&mut self, capture: &mut Capture) -> Result<()> {
-        let Some(Reader { chunk, table, .. }) = &mut self.reader else { return Ok(()) };
+        let Some(Reader { chunk, table, key, .. }) = &mut self.reader else { return Ok(()) };
         let Some(Chunk { mut window, progress, .. }) = chunk.take() else { return Ok(()) };
         let source = capture.snapshot_source(INCREMENTAL);
-        for (cells, bytes) in window.take(None) {
-            if capture.is_full() {
-                capture.flush().await?;
-            }
+        let earlier = &capture.queue.progress;
+        let earlier_rows = if earlier.order == progress.order { earlier.rows } else { 0 };
+        if capture.is_full() {
+            capture.flush().await?;
+        }
+        for ((cells, bytes), rows) in window.take(None).into_iter().zip(earlier_rows + 1..) {
             capture.batch_bytes += bytes;
             capture.events.row("r", table, &cells, &source)?;
+            if capture.is_full() {
+                let last = Order { table, key }.literals(&cells);
+                capture.queue.progress = Progress { last, rows, is_at_end: false, ..progress.clone() };
+                capture.flush().await?;
+            }
         }
         capture.queue.progress = progress;
         if capture.queue.progress.is_at_end {

@@ -87,6 +87,12 @@ impl Event {
         Some((Event { kind, code, seconds, server_id, pos: 0, body: bytes.slice(HEADER_BYTES..) }, size, end))
     }
 
+    /// Adds rows to a checksum that is the same on a replica, which has other table ids and flags.
+    pub(super) fn add_rows_to(&self, crc: &mut Crc) -> u64 {
+        crc.update(self.body.get(8..).unwrap_or_default());
+        u64::from(crc.amount()) << 32 | u64::from(crc.sum())
+    }
+
     /// The statement or the rows at the end of the body, which MariaDB may have compressed.
     pub(super) fn tail(&self, mut rest: Input<'_>) -> Option<Bytes> {
         if !(165..=171).contains(&self.code) {

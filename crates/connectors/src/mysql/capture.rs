@@ -14,7 +14,7 @@ use super::events::{Events, Source};
 use super::offset::{Cursor, Offset, Position};
 use super::server::Server;
 use super::stream::Stream;
-use super::table::{Table, has_cascade};
+use super::table::Table;
 use super::view::View;
 use super::{partition, schema_changes, snapshot};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records, now_us};
@@ -48,6 +48,7 @@ pub(super) struct Capture {
     pub known: HashMap<Name, Vec<Column>>,
     topics: Topics,
     max_records: usize,
+    is_exactly_once: bool,
     partition: SourcePartition,
     flushed: (Offset, Queue),
     batches: mpsc::Sender<Result<SourceBatch>>,
@@ -68,6 +69,7 @@ impl Capture {
             partition: partition(&settings.config),
             offset: Offset::default(),
             batch_bytes: 0,
+            is_exactly_once: context.is_transactional,
             last_flush: Instant::now(),
             ticket: 0,
             queue: Queue::default(),
@@ -208,7 +210,7 @@ impl Capture {
     /// Reads a captured table's current definition, and remembers its columns.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
         let Some(definition) = self.catalog.describe(name).await? else { return Ok(None) };
-        self.check_cascades(name, &definition.ddl);
+        self.server.check_cascades(name, &definition.ddl)?;
         if self.known.len() >= MAX_CACHED {
             self.known.clear();
         }
@@ -219,12 +221,13 @@ impl Capture {
         Ok(Some(definition))
     }
 
-    pub(super) fn check_cascades(&self, name: &Name, ddl: &str) {
-        if has_cascade(ddl) && self.server.variable("innodb_native_foreign_keys") != "OFF" {
-            let message = "the binlog lacks the changes that CASCADE and SET NULL make, so copies keep the old rows; \
-                give copies the same foreign key, or change these rows with statements";
-            self.settings.warn(name, "foreign key", message);
+    /// Reports that records may be repeated, which only exactly-once delivery rules out.
+    pub(super) fn report_repeats(&self, subject: &str, kind: &str, message: &str) -> Result<()> {
+        if self.is_exactly_once {
+            return self.settings.inexact(subject, kind, message);
         }
+        self.settings.warn(subject, kind, message);
+        Ok(())
     }
 
     pub(super) fn warn_of_booleans(&self, name: &Name) {

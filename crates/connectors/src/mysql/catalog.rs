@@ -84,6 +84,8 @@ pub(super) struct Column {
     pub collation: String,
     pub default: Option<String>,
     pub is_auto_increment: bool,
+    /// Whether the first index on the column has only a prefix of it.
+    pub has_prefix_index: bool,
 }
 
 #[derive(Clone, Default)]
@@ -183,7 +185,9 @@ impl Catalog {
         for [column, declared, nullable, charset, collation, default, has_none, role, extra] in
             self.wire.rows(&sql).await?
         {
-            let unknown = || Error::fatal(format!("the type {declared} of {name} is not supported; exclude the table"));
+            let unknown = || {
+                Error::fatal(format!("the type {declared} of {name} is not supported; change it, or exclude the table"))
+            };
             let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
             let id = self.collations.iter().find(|(_, known)| known.0 == charset).map(|(id, _)| *id);
             key.extend((role == "PRI").then_some(columns.len()));
@@ -193,6 +197,7 @@ impl Catalog {
                 default: self.constant(default, sql, has_none == "1" || extra.contains("GENERATED")),
                 is_auto_increment: extra.contains("auto_increment"),
                 is_optional: nullable == "YES",
+                has_prefix_index: false,
                 name: column,
                 sql,
                 length,
@@ -201,8 +206,12 @@ impl Catalog {
             });
         }
         // The key's index comes first.
-        let indexed = if_available(self.wire.rows::<5>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
+        let indexed = if_available(self.wire.rows::<8>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
         key.sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
+        for column in &mut columns {
+            let first = indexed.iter().flatten().find(|row| row[4] == column.name);
+            column.has_prefix_index = first.is_some_and(|row| !row[7].is_empty());
+        }
         let (estimated_rows, is_sequence) = (rows.parse().unwrap_or(0), kind == "SEQUENCE");
         let is_transactional = engine == "InnoDB" || engine == "ROCKSDB";
         Ok(Some(Definition {
@@ -257,7 +266,8 @@ fn parse_type(declared: &str) -> Option<(SqlType, Option<usize>)> {
         "double" => SqlType::Double,
         "decimal" => SqlType::Decimal { precision: first, scale },
         "bit" => SqlType::Bit(first),
-        "year" => SqlType::Year,
+        // Queries return and compare two digits of a YEAR(2), but the binlog has four.
+        "year" if first != 2 => SqlType::Year,
         "date" => SqlType::Date,
         "time" => SqlType::Time(first.min(6)),
         "datetime" => SqlType::DateTime(first.min(6)),

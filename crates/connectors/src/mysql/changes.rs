@@ -14,12 +14,13 @@ use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::Cursor;
 use super::rows::{self, Layout};
-use super::statement::{Ddl, Query, Statement, classify};
+use super::statement::{Ddl, Query, Statement};
 use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{schema_changes, signals};
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
+const USE_ROWS: &str = "give all sessions binlog_format = ROW";
 const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
 
 /// A table whose rows the stream reads.
@@ -39,11 +40,22 @@ pub(super) struct Changes<'a> {
     /// The last TABLE_MAP event of each table id.
     maps: HashMap<u64, (Vec<u8>, Option<Arc<Mapped>>)>,
     is_source_excluded: bool,
+    /// Of the transaction's rows so far.
+    crc: flate2::Crc,
+    checksum: u64,
 }
 
 impl<'a> Changes<'a> {
     pub(super) fn new(capture: &'a mut Capture, backfill: Backfill) -> Changes<'a> {
-        Changes { capture, backfill, source: Source::default(), maps: HashMap::new(), is_source_excluded: false }
+        Changes {
+            capture,
+            backfill,
+            source: Source::default(),
+            maps: HashMap::new(),
+            is_source_excluded: false,
+            crc: flate2::Crc::new(),
+            checksum: 0,
+        }
     }
 
     pub(super) fn begin(&mut self, is_explicit: bool) -> Result<()> {
@@ -51,6 +63,7 @@ impl<'a> Changes<'a> {
         if self.maps.len() >= MAX_CACHED {
             self.maps.clear();
         }
+        self.crc.reset();
         self.is_source_excluded = false;
         if let Some((filter, gtid)) = capture.settings.gtid_sources.as_ref().zip(source.gtid.as_ref()) {
             let origin = gtid.split_once(':').or(gtid.rsplit_once('-')).unwrap_or_default().0;
@@ -86,6 +99,9 @@ impl<'a> Changes<'a> {
     pub(super) async fn apply(&mut self, event: &Event, number: u64) -> Result<()> {
         let id = Input(&event.body).le(6).unwrap_or(0);
         let is_repeated = number < self.capture.offset.processed.0;
+        if matches!(event.kind, Kind::Rows(_)) {
+            self.checksum = event.add_rows_to(&mut self.crc);
+        }
         match event.kind {
             Kind::TableMap if self.maps.get(&id).is_none_or(|known| known.0 != event.body) => {
                 let mapped = Box::pin(self.map(&event.body)).await?;
@@ -188,6 +204,9 @@ impl<'a> Changes<'a> {
             } else if capture.record_count() > count {
                 self.backfill.supersede(table, [&first, &second]);
             }
+            if capture.offset.processed.0 != number {
+                capture.offset.partial = self.source.gtid.clone().map(|gtid| (gtid, self.checksum));
+            }
             capture.offset.processed = (number, row + 1);
             if mapped.has_signals && op == "c" {
                 Box::pin(self.backfill.signal(capture, signals::of_row(table, &first))).await?;
@@ -199,24 +218,28 @@ impl<'a> Changes<'a> {
     async fn statement(&mut self, event: &Event) -> Result<()> {
         let query = Query::parse(event).ok_or_else(|| malformed("a statement"))?;
         let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
-        let charset = if query.collation == 0 {
-            Default::default()
-        } else {
-            self.capture.catalog.charset(query.collation).await?.0
-        };
-        let sql = charset.decode(&query.sql).unwrap_or_else(|| text(&query.sql).into());
-        let stored = |name: Name| match server.variable("lower_case_table_names") {
-            "0" => name,
-            _ => Name::new(&name.database.to_lowercase(), &name.table.to_lowercase()),
-        };
+        let (sql, statement) = query.decode(&mut self.capture.catalog).await?;
+        let stored = |name| server.stored_name(name);
         (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
-        let escaped = if query.has_escapes { sql.clone() } else { sql.replace('\\', r"\\").into() };
-        match classify(&escaped, &query.database) {
+        match statement {
             Statement::Change(_) if self.is_source_excluded => {
                 self.capture.events.skip("the event", &self.source, EXCLUDED);
                 Ok(())
             }
             Statement::Other => Ok(()),
+            Statement::Temporary(name) => {
+                let name = stored(name);
+                // A TRUNCATE of the temporary table would look like one of the captured table.
+                if !self.capture.events.envelopes.skips("t")
+                    && settings.captures(&name)?
+                    && self.capture.catalog.describe(&name).await?.is_some()
+                {
+                    return Err(Error::data(format!(
+                        "a temporary table hides {name} in a session that logs statements; {USE_ROWS}"
+                    )));
+                }
+                Ok(())
+            }
             Statement::Change(name) => self.refuse(name.map(stored)).await,
             Statement::Ddl(ddl) => {
                 self.ddl(Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl }, &sql).await
@@ -243,17 +266,17 @@ impl<'a> Changes<'a> {
     /// Fails at a change in statement format, unless it is to a table that is not captured. Messages omit the statement,
     /// because it contains values.
     async fn refuse(&mut self, name: Option<Name>) -> Result<()> {
-        let (capture, remedy) = (&mut *self.capture, "give all sessions binlog_format = ROW");
+        let capture = &mut *self.capture;
         match name {
             Some(name) if is_system(&name) => Ok(()),
             Some(name) if !capture.settings.reads(&name) && !capture.catalog.is_view_or_has_trigger(&name).await? => {
                 let message = "a statement has changed this table, which is not captured. The binlog does not show \
                     whether its triggers or functions have changed others";
-                capture.settings.warn(&name, "statement", format_args!("{message}; {remedy}"));
+                capture.settings.warn(&name, "statement", format_args!("{message}; {USE_ROWS}"));
                 capture.events.skip(&name.to_string(), &self.source, message);
                 Ok(())
             }
-            _ => Err(Error::data(format!("a session has logged a statement in place of its rows; {remedy}"))),
+            _ => Err(Error::data(format!("a session has logged a statement in place of its rows; {USE_ROWS}"))),
         }
     }
 
@@ -278,7 +301,7 @@ impl<'a> Changes<'a> {
             // A table map does not show a new default.
             self.maps.retain(|_, (_, mapped)| mapped.as_ref().is_none_or(|it| it.name != *name));
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
-            capture.check_cascades(name, sql);
+            capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);
             }
@@ -290,7 +313,7 @@ impl<'a> Changes<'a> {
             if let Some(cursor) =
                 capture.offset.snapshot.as_mut().filter(|it| ddl.renames && name.to_string() <= it.table)
             {
-                *cursor = Cursor { table: name.to_string(), ..Cursor::default() };
+                *cursor = Cursor { table: name.to_string(), selection: cursor.selection, ..Cursor::default() };
             }
         }
         Ok(())

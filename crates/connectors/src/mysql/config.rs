@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType, Result};
+use connect_api::{Config, ConfigError, ConnectorContext, Error, Key, KeyType, Result};
 
 use super::MySqlConnector;
 use super::catalog::{Column, Name, SqlType};
@@ -12,6 +12,7 @@ use crate::debezium::selection::{Filter, Patterns, Selection};
 use crate::incremental;
 
 pub(super) const FAILURE_MODE: &str = "event.processing.failure.handling.mode";
+const INEXACT_MODE: &str = "inexact.copy.handling.mode";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
 const UNSUPPORTED: keys::Unsupported = &[
@@ -139,7 +140,9 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
         flag("enable.time.adjuster", "false", "Moves the years 0 to 99 to the range from 1970 to 2069.")
             .default_under(connector.class, "true"),
         Key::new("converters", KeyType::List, "Names whose `NAME.type` is Debezium's TinyIntOneToBooleanConverter."),
-        keys::failure_key(),
+        keys::failure_key().default_under(connector.name, "fail"),
+        choice(INEXACT_MODE, &["warn", "fail"], "Whether a table that cannot be copied exactly fails the task.")
+            .default_under(connector.name, "fail"),
     ]
 }
 
@@ -152,6 +155,8 @@ pub(super) struct Settings {
     pub gtid_sources: Option<Filter>,
     pub signal_table: Option<Name>,
     pub includes_query: bool,
+    /// See [`Settings::inexact`].
+    pub is_exact: bool,
     /// For each converter, its columns and whether they must be TINYINT(1).
     booleans: Vec<(Patterns, bool)>,
 }
@@ -184,6 +189,7 @@ impl Settings {
                 .transpose()?,
             signal_table: incremental::signal_table(config).map(signal_table).transpose()?,
             includes_query: config.flag("include.query"),
+            is_exact: config.text(INEXACT_MODE) == "fail",
             booleans: config.list("converters").into_iter().map(converter).collect::<Result<_, _>>()?,
             config: config.clone(),
             connector,
@@ -194,6 +200,15 @@ impl Settings {
     /// Warns once for each kind of problem of a table or column.
     pub(super) fn warn(&self, subject: impl Display, kind: &str, message: impl Display) {
         self.config.warnings().warn(&format!("{subject} ({kind})"), message);
+    }
+
+    /// Fails or warns, as configured, where Debezium continues with a copy that may differ.
+    pub(super) fn inexact(&self, subject: impl Display, kind: &str, message: impl Display) -> Result<()> {
+        if self.is_exact {
+            return Err(Error::fatal(format!("{subject}: {message}. To accept this, set `{INEXACT_MODE}=warn`")));
+        }
+        self.warn(subject, kind, message);
+        Ok(())
     }
 
     pub(super) fn snapshot_mode(&self) -> &str {

@@ -21,6 +21,7 @@ mod gtid;
 mod input;
 mod json;
 mod offset;
+mod renames;
 mod rows;
 mod schema_changes;
 mod select;
@@ -123,5 +124,8 @@ async fn check_server(settings: Settings) -> Result<()> {
     let server = Server::inspect(settings).await?;
     let mut catalog = Catalog::connect(&server).await?;
     let tables = catalog.tables().await?;
+    for name in tables.iter().filter(|_| server.settings.is_exact) {
+        server.check_cascades(name, &catalog.describe(name).await?.unwrap_or_default().ddl)?;
+    }
     server.check(&mut catalog, &tables).await
 }

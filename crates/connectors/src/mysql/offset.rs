@@ -10,6 +10,7 @@ use super::gtid::GtidSet;
 use crate::incremental::RowKey;
 
 const FILE_ID: &str = "vltava_file_id";
+const PARTIAL: &str = "vltava_transaction";
 const PROGRESS: &str = "vltava_snapshot";
 
 /// A position in the binlog of one server.
@@ -63,6 +64,8 @@ pub(super) struct Offset {
     pub gtids: Option<GtidSet>,
     /// The processed events from BEGIN on, and the processed rows of the next event.
     pub processed: (u64, u64),
+    /// The GTID of a partly processed transaction, and the checksum of its rows up to the end of that next event.
+    pub partial: Option<(Text, u64)>,
     pub server_id: u64,
     pub seconds: u64,
     pub snapshot: Option<Cursor>,
@@ -87,6 +90,9 @@ impl Offset {
             position,
             gtids: field(stored, "gtids", GtidSet::parse)?,
             processed: (number("event")?.unwrap_or(0), number("row")?.unwrap_or(0)),
+            partial: field(stored, PARTIAL, |text| {
+                text.split_once(' ').and_then(|(gtid, sum)| Some((gtid.into(), sum.parse().ok()?)))
+            })?,
             server_id: number("server_id")?.unwrap_or(0),
             seconds: number("ts_sec")?.unwrap_or(0),
             snapshot: (is_true("snapshot") && !is_true("snapshot_completed")).then_some(cursor),
@@ -99,6 +105,8 @@ impl Offset {
         let mut entries = vec![("file", json!(&**file)), ("pos", json!(pos))];
         entries.extend(numbers.into_iter().filter(|it| it.1 != 0).map(|(key, number)| (key, json!(number))));
         entries.extend(self.gtids.as_ref().map(|gtids| ("gtids", json!(gtids.to_string()))));
+        let partial = self.partial.as_ref().filter(|_| row > 0);
+        entries.extend(partial.map(|(gtid, sum)| (PARTIAL, json!(format!("{gtid} {sum}")))));
         // The values of an offset must be primitives.
         entries.extend(file_id.map(|id| (FILE_ID, json!(json!(id).to_string()))));
         if let Some(cursor) = &self.snapshot {

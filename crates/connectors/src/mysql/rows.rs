@@ -114,7 +114,9 @@ impl Layout {
             SqlType::Set => {
                 let members = input.take(self.width)?;
                 let labels = self.labels.iter().enumerate().filter(|(index, _)| bit(members, *index));
-                Cell::Bytes(Vec::from_iter(labels.map(|(_, label)| &label[..])).join(self.comma).into())
+                // The server writes no comma after an empty first member.
+                let labels = labels.map(|(_, label)| &label[..]).skip_while(|label| label.is_empty());
+                Cell::Bytes(Vec::from_iter(labels).join(self.comma).into())
             }
             SqlType::Json => Cell::Bytes(json::to_text(input.prefixed(self.width)?)?.into()),
             _ => Cell::Bytes(self.string(input.prefixed(self.width)?, buffer)?),

@@ -2,7 +2,7 @@
 
 use connect_api::{Bytes, Result};
 
-use super::catalog::{Definition, SqlType};
+use super::catalog::{Column, Definition, SqlType};
 use super::input::{Input, bit, malformed, text};
 use super::rows::{Cell, date_text, time_text};
 use super::table::Table;
@@ -17,6 +17,33 @@ const COM_STMT_PREPARE: u8 = 0x16;
 const COM_STMT_EXECUTE: u8 = 0x17;
 const COM_STMT_CLOSE: u8 = 0x19;
 const UNSIGNED_FLAG: u64 = 32;
+/// The longest string that an index can hold.
+const MAX_KEY_LENGTH: usize = 3072;
+
+/// An expression to sort by, for a column that the server does not sort as it compares it.
+fn substitute(column: &Column) -> Option<String> {
+    let (name, is_string) = (identifier(&column.name), matches!(column.sql, SqlType::Text | SqlType::Binary));
+    // MariaDB pads a CHAR in an index, whatever its collation.
+    let is_padded = column.declared.starts_with("char") && column.collation.contains("nopad");
+    if is_string && column.length.is_none_or(|length| length > MAX_KEY_LENGTH) {
+        // A sort uses only the start of a long value, and an offset could not hold all of it.
+        Some(format!("UNHEX(SHA2({name}, 256))"))
+    } else if column.sql == SqlType::Text && (column.has_prefix_index || is_padded) {
+        // Equal texts can have different prefixes, as `ss` and `ß` do.
+        Some(format!("CAST({name} AS BINARY)"))
+    } else {
+        // Comparisons take the last member of a full SET for a sign.
+        (column.sql == SqlType::Set && column.labels.len() == 64).then(|| format!("CAST({name} AS UNSIGNED)"))
+    }
+}
+
+/// The expression that gives a column's order, if its own value does not.
+fn sort_value(column: &Column) -> Option<String> {
+    match column.sql {
+        SqlType::Enum | SqlType::Set => Some(format!("CAST({} AS UNSIGNED)", identifier(&column.name))),
+        _ => substitute(column),
+    }
+}
 
 /// The key in whose order a table is read. Its values are SQL literals, since only the server can compare them.
 pub(super) struct Order<'a> {
@@ -26,22 +53,18 @@ pub(super) struct Order<'a> {
 
 impl Order<'_> {
     fn names(&self) -> impl Iterator<Item = String> {
-        self.key.iter().map(|index| match &self.table.definition.columns[*index] {
-            // Comparisons take the last member of a full SET for a sign.
-            it if it.sql == SqlType::Set && it.labels.len() == 64 => {
-                format!("CAST({} AS UNSIGNED)", identifier(&it.name))
-            }
-            it => identifier(&it.name),
-        })
+        let columns = self.key.iter().map(|index| &self.table.definition.columns[*index]);
+        columns.map(|it| substitute(it).unwrap_or_else(|| identifier(&it.name)))
     }
 
     /// Changes whenever the order does.
     pub(super) fn signature(&self) -> String {
         let columns = self.key.iter().map(|index| &self.table.definition.columns[*index]);
-        Vec::from_iter(columns.map(|it| format!("{} {} {}", it.name, it.declared, it.collation))).join(", ")
+        Vec::from_iter(columns.zip(self.names()).map(|(it, name)| format!("{name} {} {}", it.declared, it.collation)))
+            .join(", ")
     }
 
-    /// A query of the table's columns. The numbers of the key's ENUM and SET values follow, since they give the order.
+    /// A query of the table's columns. The key's [`sort_value`]s follow.
     pub(super) fn query(&self, condition: &str, direction: &str) -> String {
         let Definition { name, columns, .. } = &self.table.definition;
         let is_used = |index: usize| self.table.uses(index) || self.key.contains(&index);
@@ -49,9 +72,7 @@ impl Order<'_> {
             .iter()
             .enumerate()
             .map(|(index, it)| if is_used(index) { identifier(&it.name) } else { "NULL".into() });
-        let numbered =
-            self.key.iter().map(|index| &columns[*index]).filter(|it| matches!(it.sql, SqlType::Enum | SqlType::Set));
-        let list = Vec::from_iter(used.chain(numbered.map(|it| format!("CAST({} AS UNSIGNED)", identifier(&it.name)))));
+        let list = Vec::from_iter(used.chain(self.key.iter().filter_map(|index| sort_value(&columns[*index]))));
         let order = Vec::from_iter(self.names().map(|name| format!("{name} {direction}"))).join(", ");
         let order = if order.is_empty() { "NULL" } else { &order };
         format!("SELECT {} FROM {} WHERE {condition} ORDER BY {order}", list.join(", "), name.sql())
@@ -69,11 +90,11 @@ impl Order<'_> {
     /// The key of a row of [`Order::query`], unless it has a null.
     pub(super) fn literals(&self, cells: &[Cell]) -> Option<RowKey> {
         let columns = &self.table.definition.columns;
-        let mut numbers = cells.iter().skip(columns.len());
+        let mut sort_values = cells.iter().skip(columns.len());
         let literal = |index: &usize| {
             let column = &columns[*index];
-            let cell =
-                if matches!(column.sql, SqlType::Enum | SqlType::Set) { numbers.next() } else { cells.get(*index) };
+            let is_own = sort_value(column).is_none();
+            let cell = if is_own { cells.get(*index) } else { sort_values.next() };
             Some(match cell? {
                 Cell::Null => return None,
                 Cell::Integer(number) => number.to_string(),
@@ -82,7 +103,7 @@ impl Order<'_> {
                 Cell::Time(us) => format!("TIME '{}'", time_text(*us)),
                 Cell::DateTime(date, us) => format!("'{} {}'", date_text(date), time_text(*us)),
                 Cell::Bytes(bytes) => {
-                    let charset = column.collation.split_once('_').filter(|_| column.sql == SqlType::Text);
+                    let charset = column.collation.split_once('_').filter(|_| is_own && column.sql == SqlType::Text);
                     format!("_{} x'{}'", charset.map_or("binary", |parts| parts.0), hex(bytes))
                 }
             })

@@ -11,7 +11,9 @@ use super::config::Settings;
 use super::gtid::GtidSet;
 use super::input::malformed;
 use super::offset::{Offset, Position};
+use super::statement::has_cascade;
 use super::wire::{Wire, code, if_available, literal};
+use crate::hex::unhex;
 
 /// The variables that change capture depends on, and their values. MariaDB lacks the last.
 const REQUIRED: [(&str, &str); 4] = [
@@ -20,6 +22,9 @@ const REQUIRED: [(&str, &str); 4] = [
     ("binlog_row_metadata", "FULL"),
     ("binlog_row_value_options", ""),
 ];
+const SHOW_GENERATED_KEYS: &str = "show_gipk_in_create_table_and_information_schema";
+/// From here on, names that differ in more than case are different.
+const END_OF_ACCENTS: char = '\u{2000}';
 const CANNOT_READ_BINLOG: u16 = 1236;
 
 pub(super) struct Server {
@@ -28,6 +33,8 @@ pub(super) struct Server {
     pub has_gtids: bool,
     variables: HashMap<String, String>,
     status_query: &'static str,
+    /// The weight of each character in the collation of names.
+    weights: Vec<[u8; 2]>,
 }
 
 impl Server {
@@ -35,12 +42,21 @@ impl Server {
         let mut wire = settings.endpoint.connect().await?;
         let sql = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'binlog%' OR variable_name IN ('version', 'hostname',
             'server_id', 'log_bin', 'gtid_mode', 'lower_case_table_names', 'log_slave_updates', 'log_replica_updates',
-            'performance_schema', 'innodb_native_foreign_keys')";
+            'performance_schema', 'innodb_native_foreign_keys') OR variable_name LIKE 'show_gipk%'";
         let variables = wire.rows(sql).await?.into_iter().map(|[name, value]| (name, value)).collect();
         let is_old = wire.query("SHOW BINARY LOG STATUS").await.is_err_and(|error| code(&error) == Some(1064));
         let status_query = if is_old { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
-        let mut server =
-            Server { settings: Arc::new(settings), is_mariadb: false, has_gtids: false, variables, status_query };
+        let letters = literal(&String::from_iter('\0'..END_OF_ACCENTS));
+        let [weights] = wire.row(&format!("SELECT HEX(WEIGHT_STRING({letters} COLLATE utf8mb4_general_ci))")).await?;
+        let weights = unhex(&weights).ok_or_else(|| malformed("a collation"))?.as_chunks().0.to_vec();
+        let mut server = Server {
+            settings: Arc::new(settings),
+            is_mariadb: false,
+            has_gtids: false,
+            variables,
+            status_query,
+            weights,
+        };
         server.is_mariadb = server.variable("version").contains("MariaDB");
         server.has_gtids = server.is_mariadb || server.variable("gtid_mode") == "ON";
         Ok(Arc::new(server))
@@ -49,6 +65,32 @@ impl Server {
     /// The value at the task's start, which is empty if the server lacks the variable.
     pub(super) fn variable(&self, name: &str) -> &str {
         self.variables.get(name).map_or("", String::as_str)
+    }
+
+    /// A statement's name of a table in the form that the server compares.
+    pub(super) fn stored_name(&self, name: Name) -> Name {
+        match self.variable("lower_case_table_names") {
+            "0" => name,
+            _ => Name::new(&name.database.to_lowercase(), &name.table.to_lowercase()),
+        }
+    }
+
+    /// The name of a savepoint without case and accents, as the server compares it.
+    pub(super) fn savepoint_name(&self, name: &str) -> String {
+        let fold = |letter: char| match self.weights.get(letter as usize) {
+            Some(weight) => char::from_u32(u16::from_be_bytes(*weight).into()),
+            None => letter.to_uppercase().next(),
+        };
+        name.chars().filter_map(fold).collect()
+    }
+
+    pub(super) fn check_cascades(&self, name: &Name, ddl: &str) -> Result<()> {
+        if !self.settings.streams() || self.variable("innodb_native_foreign_keys") == "OFF" || !has_cascade(ddl) {
+            return Ok(());
+        }
+        let message = "the binlog lacks the changes that CASCADE and SET NULL make, so copies keep the old rows; \
+            give copies the same foreign key, or change these rows with statements";
+        self.settings.inexact(name, "foreign key", message)
     }
 
     /// Positions belong to one server, so all connections of a task must reach the same.
@@ -60,6 +102,10 @@ impl Server {
             return Err(Error::failed("`database.hostname` now leads to another server; it must not balance the load"));
         }
         wire.query(if self.is_mariadb { "SET max_statement_time = 0" } else { "SET max_execution_time = 0" }).await?;
+        // The binlog has a generated primary key even if the catalog hides it.
+        if !self.variable(SHOW_GENERATED_KEYS).is_empty() {
+            wire.query(&format!("SET {SHOW_GENERATED_KEYS} = ON")).await?;
+        }
         Ok(wire)
     }
 
@@ -158,9 +204,11 @@ impl Server {
         }
         let executed =
             gtids(wire, if self.is_mariadb { "@@gtid_binlog_state" } else { "@@global.gtid_executed" }).await?;
-        if !executed.contains(own) {
+        let partial = offset.partial.as_ref().and_then(|(gtid, _)| GtidSet::parse(gtid));
+        if let Some(own) = std::iter::once(&*own).chain(&partial).find(|it| !executed.contains(it)) {
             let reason = format!("the server has the transactions `{executed}`, but `{own}` were captured");
-            if stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id")) {
+            // In the same file, the commit is only waiting, as for a semisynchronous replica.
+            if id != stored.file_id && stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id")) {
                 return lost(format!("the binlog was reset: {reason}"));
             }
             return Ok(Some(Error::failed(format!("{reason}; let it catch up, or reset the connector's offsets"))));

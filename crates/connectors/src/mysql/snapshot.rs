@@ -9,6 +9,7 @@ use super::capture::Capture;
 use super::catalog::Name;
 use super::charset::Charset;
 use super::offset::Cursor;
+use super::renames::Renames;
 use super::select::{Order, Select};
 use super::view::View;
 use super::wire::Wire;
@@ -30,10 +31,13 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     capture.host.set_detail("phase", "snapshot".into());
     view.wire.timeout = READ_TIMEOUT;
     view.wire.query("SAVEPOINT unlocked").await?;
+    let mut renames = Renames::since(&view, &capture.server);
+    let may_repeat = is_resumed || view.may_be_ahead;
     for (index, name) in view.tables.iter().enumerate() {
         let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
-            let outcome = read(capture, &mut view.wire, name, cursor, view.tables.len() - index, is_resumed).await;
+            let outcome =
+                read(capture, &mut view.wire, &mut renames, name, cursor, view.tables.len() - index, may_repeat).await;
             outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
             // This releases the table's metadata lock, behind which DDL and then all other statements would wait.
             view.wire.query("ROLLBACK TO unlocked").await?;
@@ -51,14 +55,16 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
 async fn read(
     capture: &mut Capture,
     wire: &mut Wire,
+    renames: &mut Renames,
     name: &Name,
     stored: Cursor,
     tables_left: usize,
-    is_resumed: bool,
+    may_repeat: bool,
 ) -> Result<()> {
     let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
     // The lock keeps the definition as it is.
     wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
+    Box::pin(renames.check(capture, name)).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
     let custom = snapshot_query(&settings.config, &name.to_string());
     // The expressions of a user's query need not have the character sets of the columns.
@@ -73,9 +79,10 @@ async fn read(
             "writers wait while the snapshot reads this table, and it can include later changes; use InnoDB",
         );
     }
-    if is_resumed && !table.has_key() {
-        table
-            .warn("repeated", "the snapshot was interrupted, so a copy of this table without a key can get rows twice");
+    if may_repeat && !table.has_key() {
+        let message = "the snapshot was interrupted or has no lock, so a copy of this table without a key can get rows \
+            twice; give it a key, or delete the topics and reset the offsets";
+        capture.report_repeats(&table.id, "repeated", message)?;
     }
     let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
     let mut cursor = Cursor {

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use connect_api::Bytes;
+use connect_api::{Bytes, Result, Text};
 
 use super::binlog::Event;
-use super::catalog::Name;
+use super::catalog::{Catalog, Name};
 use super::input::{Input, bit, text};
 
 /// A bit of the SQL mode.
@@ -45,6 +45,14 @@ impl Query {
         input.byte()?;
         Some(Query { thread: thread as u32, database, collation, has_escapes, sql: event.tail(input)? })
     }
+
+    /// The statement's text and kind.
+    pub(super) async fn decode(&self, catalog: &mut Catalog) -> Result<(Text, Statement)> {
+        let charset = if self.collation == 0 { Default::default() } else { catalog.charset(self.collation).await?.0 };
+        let sql = charset.decode(&self.sql).unwrap_or_else(|| text(&self.sql).into());
+        let escaped = if self.has_escapes { sql.clone() } else { sql.replace('\\', r"\\").into() };
+        Ok((sql, classify(&escaped, &self.database)))
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -52,6 +60,8 @@ pub(super) enum Statement {
     /// A change of rows in statement format, with its table if it clearly has only one.
     Change(Option<Name>),
     Truncate(Name),
+    /// CREATE TEMPORARY TABLE, which is logged only in statement format.
+    Temporary(Name),
     Ddl(Ddl),
     /// Accounts, routines and maintenance.
     Other,
@@ -194,18 +204,23 @@ impl Parser<'_> {
     }
 
     fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
+        self.eat("ONLINE");
         let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
         let has_primary = tokens(self.rest).any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
-        self.skip("REPLACE ONLINE IGNORE UNIQUE FULLTEXT SPATIAL VECTOR");
+        self.skip("REPLACE ONLINE UNIQUE FULLTEXT SPATIAL VECTOR");
         if self.eat("DATABASE SCHEMA") {
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
             ddl = Ddl { action: "ALTER", names: vec![self.name()], changes_rows: has_primary, ..Ddl::default() };
+        } else if action == "CREATE" && self.eat("TEMPORARY") && self.eat("TABLE") {
+            return Statement::Temporary(self.name());
         } else if self.eat("TABLE TABLES") {
             ddl.names.push(self.name());
-            if action == "CREATE" && self.has("SELECT TABLE") {
+            if action == "CREATE"
+                && (self.has("SELECT TABLE") || self.has_pair(|it, next| is(it, "VALUES") && is(next, "( ROW")))
+            {
                 return Statement::Change(ddl.names.pop());
             }
             ddl.has_boolean = self.has("BOOL BOOLEAN");
@@ -229,6 +244,11 @@ impl Parser<'_> {
         }
         Statement::Ddl(ddl)
     }
+}
+
+/// Whether a foreign key in this DDL changes rows by itself.
+pub(super) fn has_cascade(ddl: &str) -> bool {
+    Parser { rest: ddl, database: "" }.has_pair(|event, action| is(event, "DELETE UPDATE") && is(action, "CASCADE SET"))
 }
 
 /// `database` is the session's default.

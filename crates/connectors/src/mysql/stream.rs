@@ -23,6 +23,8 @@ use crate::debezium::time::SECOND_US;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time for which records wait for a full batch while the binlog has input.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
+const SPLIT: &str = "the offset is within a transaction of another server, and this server continues with other events, \
+    so that transaction's first records are repeated or were never committed here";
 
 pub(super) struct Stream<'a> {
     server: Arc<Server>,
@@ -34,6 +36,8 @@ pub(super) struct Stream<'a> {
     unlisted: GtidSet,
     /// Whether the offset is still the one that the stream started with. It can be that of another server.
     is_at_start: bool,
+    /// Whether the offset counts the events of a transaction on another server.
+    is_split: bool,
     next_tick: Instant,
     next_heartbeat: Option<Instant>,
 }
@@ -54,6 +58,7 @@ impl<'a> Stream<'a> {
             inbox,
             unlisted: GtidSet::default(),
             is_at_start: true,
+            is_split: false,
             next_tick: Instant::now(),
             next_heartbeat,
         })
@@ -126,11 +131,9 @@ impl<'a> Stream<'a> {
             && !transaction.is_explicit
             && offset.position.is(&self.binlog.position)
             && offset.seconds.abs_diff(transaction.seconds.into()) <= 1;
-        if !is_at_start || !offset.position.is(&transaction.begin) {
-            if offset.processed > (1, 0) {
-                let message = "the offset is within a transaction on another server, so its first records are repeated";
-                capture.settings.warn("binlog", "failover", message);
-            }
+        let is_elsewhere = !is_at_start || !offset.position.is(&transaction.begin);
+        self.is_split = is_elsewhere && offset.processed > (1, 0);
+        if is_elsewhere && !self.is_split {
             offset.processed = (0, 0);
         }
         (offset.seconds, offset.server_id) = (transaction.seconds.into(), transaction.server_id.into());
@@ -161,6 +164,9 @@ impl<'a> Stream<'a> {
                 }
             },
         }
+        if self.is_split {
+            self.changes.capture.report_repeats("binlog", "failover", SPLIT)?;
+        }
         let offset = &mut self.changes.capture.offset;
         (offset.position, offset.processed) = (self.binlog.position.clone(), (0, 0));
         if let Some(gtid) = gtid {
@@ -170,8 +176,25 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
+    /// After a failover within a transaction, finds the same row in this server's events.
+    async fn rejoin(&mut self, transaction: &mut Transaction) -> Result<()> {
+        let Changes { capture, source, .. } = &mut self.changes;
+        let row = std::mem::take(&mut capture.offset.processed).1;
+        if let Some((gtid, checksum)) = &capture.offset.partial
+            && source.gtid.as_ref() == Some(gtid)
+            && let Some(number) = transaction.find(*checksum, &self.server).await?
+        {
+            capture.offset.processed = (number, row);
+            return Ok(());
+        }
+        capture.report_repeats("binlog", "failover", SPLIT)
+    }
+
     /// Debezium numbers MariaDB's annotations too, although `include.query` decides whether the server sends them.
     async fn emit(&mut self, mut transaction: Transaction, is_inherited: bool) -> Result<()> {
+        if std::mem::take(&mut self.is_split) {
+            Box::pin(self.rejoin(&mut transaction)).await?;
+        }
         let (changes, mut replay) = (&mut self.changes, transaction.replay(&self.server).await?);
         changes.begin(transaction.is_explicit)?;
         let (mut index, mut number) = (0, 0_u64);

@@ -16,7 +16,6 @@ use crate::debezium::topics::topic;
 
 const UNFIT: &str = "does not fit its schema, as with a zero date, or text that is invalid in its character set; \
     correct the row, change the type's handling mode, or exclude the column";
-const CASCADES: [&str; 4] = [" ON DELETE CASCADE", " ON DELETE SET NULL", " ON UPDATE CASCADE", " ON UPDATE SET NULL"];
 
 /// How a column becomes a field.
 struct Conversion {
@@ -148,7 +147,11 @@ impl Table {
             };
             if let Some(loss) = loss {
                 // An unsigned number that becomes negative stays unique.
-                if fields.is_key && !matches!((cell, &value), (Cell::Integer(_), Value::Int64(_))) {
+                let is_wrapped = matches!((cell, &value), (Cell::Integer(_), Value::Int64(_)));
+                if is_wrapped && self.settings.is_exact {
+                    let column = &self.definition.columns[conversion.index].name;
+                    self.settings.inexact(&self.id, "changed", format_args!("a value of {column} has {loss}"))?;
+                } else if fields.is_key && !is_wrapped {
                     self.check_key(conversion, &format!("has {loss}"))?;
                 }
                 self.warn_once(conversion, 1, "changed", format_args!("a value has {loss}"));
@@ -171,7 +174,8 @@ impl Table {
             self.check_key(conversion, UNFIT)?;
         } else if self.is_strict {
             let column = &self.definition.columns[conversion.index].name;
-            return Err(Error::fatal(format!("a value of {}.{column} {UNFIT}", self.id)));
+            let remedy = "To replace such values, set `event.converting.failure.handling.mode=warn`";
+            return Err(Error::fatal(format!("a value of {}.{column} {UNFIT}. {remedy}", self.id)));
         }
         let outcome = "Such values become null, or the default of a required column, unless \
             `event.converting.failure.handling.mode` is `fail`";
@@ -184,12 +188,12 @@ impl Table {
         })
     }
 
-    /// A changed key is an error, except under Debezium's class name.
+    /// By default, a changed key is an error, except under Debezium's class name.
     #[cold]
     fn check_key(&self, conversion: &Conversion, problem: &str) -> Result<()> {
         let column = &self.definition.columns[conversion.index].name;
         let message = format!("rows of {} may share a key, because a value of {column} {problem}", self.id);
-        if self.is_strict || self.settings.config.text("connector.class") == self.settings.connector.name {
+        if self.is_strict || self.settings.is_exact {
             return Err(Error::fatal(message));
         }
         self.warn_once(conversion, 4, "key", message);
@@ -206,10 +210,4 @@ impl Table {
             );
         }
     }
-}
-
-/// Whether a foreign key in this DDL changes rows by itself.
-pub(super) fn has_cascade(ddl: &str) -> bool {
-    let ddl = ddl.to_ascii_uppercase();
-    CASCADES.iter().any(|action| ddl.contains(action))
 }

@@ -35,6 +35,10 @@ fn statements_name_their_tables() {
         ("ALTER TABLE t DROP PARTITION p", "ALTER d.t true"),
         ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE u", "ALTER d.t d.u true"),
         ("RENAME TABLE a TO b, c TO e.a", "ALTER d.a d.b d.c e.a true"),
+        ("CREATE OR REPLACE TEMPORARY TABLE t (a int)", "temporary d.t"),
+        ("CREATE TABLE t AS VALUES ROW(1)", "change d.t"),
+        ("CREATE TABLE t (a int) PARTITION BY LIST (a) (PARTITION p VALUES IN (1))", "CREATE d.t false"),
+        ("ALTER ONLINE IGNORE TABLE t ADD UNIQUE (a)", "ALTER d.t true"),
         ("DROP DATABASE IF EXISTS e", "DROP e. true"),
         ("CREATE USER u IDENTIFIED BY 'secret'", ""),
     ];
@@ -46,6 +50,7 @@ fn statements_name_their_tables() {
                 let names = Vec::from_iter(ddl.names.iter().map(ToString::to_string)).join(" ");
                 format!("{} {names} {}", ddl.action, ddl.changes_rows)
             }
+            Statement::Temporary(name) => format!("temporary {name}"),
             Statement::Other => String::new(),
         };
         assert_eq!(found, expected, "{sql}");

@@ -82,7 +82,7 @@ impl Transaction {
                 transaction.begin = Position { pos: event.pos, ..binlog.position.clone() };
                 (transaction.seconds, transaction.server_id) = (event.seconds, event.server_id);
             }
-            let is_last = transaction.follow(&event).ok_or_else(corrupt)?;
+            let is_last = transaction.follow(&event, server).ok_or_else(corrupt)?;
             transaction.count += 1;
             transaction.bytes += event.body.len() + size_of::<Event>();
             transaction.events.push(event);
@@ -138,7 +138,7 @@ impl Transaction {
     }
 
     /// Notes what an event does to the transaction, and returns whether it ends it.
-    fn follow(&mut self, event: &Event) -> Option<bool> {
+    fn follow(&mut self, event: &Event, server: &Server) -> Option<bool> {
         let query = match event.kind {
             Kind::Query => Query::parse(event)?,
             Kind::XaPrepare => {
@@ -149,7 +149,7 @@ impl Transaction {
             kind => return Some(kind == Kind::Xid),
         };
         // The server writes these statements itself, always in the same form.
-        let (sql, savepoint) = (&query.sql[..], |name| Some(tokens(&text(name)).next()?.0.to_lowercase()));
+        let (sql, savepoint) = (&query.sql[..], |name| Some(server.savepoint_name(&tokens(&text(name)).next()?.0)));
         if sql == b"BEGIN" || sql.starts_with(b"XA START") {
             (self.is_explicit, self.thread) = (true, Some(query.thread));
         } else if sql == b"COMMIT" || sql == b"ROLLBACK" {
@@ -181,6 +181,22 @@ impl Transaction {
     pub(super) fn is_undone(&self, index: usize) -> bool {
         let range = self.undone.get(self.undone.partition_point(|range| range.end <= index));
         self.ending == Ending::Rollback || range.is_some_and(|range| range.start <= index)
+    }
+
+    /// The number of the event up to which the rows have this checksum. See [`Event::add_rows_to`].
+    pub(super) async fn find(&mut self, checksum: u64, server: &Server) -> Result<Option<u64>> {
+        let (events, mut replay) = (self.events.clone(), self.replay(server).await?);
+        self.events = events;
+        let (mut crc, mut index, mut number) = (flate2::Crc::new(), 0, 0);
+        while let Some(event) = replay.next().await? {
+            if matches!(event.kind, Kind::Rows(_)) && !self.is_undone(index) && event.add_rows_to(&mut crc) == checksum
+            {
+                return Ok(Some(number));
+            }
+            index += 1;
+            number += u64::from(event.kind != Kind::RowsQuery || !server.is_mariadb);
+        }
+        Ok(None)
     }
 
     pub(super) async fn replay(&mut self, server: &Server) -> Result<Replay> {

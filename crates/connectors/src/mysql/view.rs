@@ -25,6 +25,8 @@ pub(super) struct View {
     pub wire: Wire,
     pub offset: Offset,
     pub tables: Vec<Name>,
+    /// Whether it can include changes after `offset`.
+    pub may_be_ahead: bool,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`.
     _lock: Option<Wire>,
 }
@@ -43,6 +45,7 @@ impl View {
                 the privilege RELOAD or LOCK TABLES, and no long statement in progress";
             settings.warn("snapshot", "no lock", message);
         }
+        let may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
         let mut offset = Offset::default();
         if !server.is_mariadb {
             let end = server.end(&mut wire).await?;
@@ -65,7 +68,7 @@ impl View {
         if may_lock && tables != before {
             return Err(Error::failed("a table was created or dropped while the snapshot started"));
         }
-        Ok(View { wire, offset, tables, _lock: lock })
+        Ok(View { wire, offset, tables, may_be_ahead, _lock: lock })
     }
 }
 

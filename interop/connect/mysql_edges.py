@@ -1,0 +1,188 @@
+"""The scenarios of `mysql_capture.py` with unusual tables and sessions."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from mysql_failures import TABLE, exactly_once
+from mysql_servers import Pipeline, Session, numbers
+from mysql_tables import LOSSLESS
+from servers import wait_for
+from topics import expect
+
+TEXTS = r"''|'a'|'a\t'|'a\0'|'a '|'A'|'ä'|'ae'|'af'|'ß'|'ss'|'ch'|'h'|'i'|'?'|'😀'|'😁'|'_'|'ก'|'เก'|'中'"
+DATES = "0|'0000-01-01'|'2024-00-00'|'2024-02-00'|'2024-02-29'|'2024-02-31'|'2024-03-01'|'9999-12-31'"
+REALS = "0|-0e0|0.1|0.101|-0.1|1e-40|16777217|9999.999|1234.567"
+KEY = ", PRIMARY KEY (c, id)"
+# The rest of a table's definition after `id` and `c`, and the values of `c`.
+COLUMNS = {
+    "both": [
+        *((f"{kind}(4) COLLATE {it}{KEY}", TEXTS) for kind in ("char", "varchar") for it in (
+            "latin1_german2_ci", "latin2_czech_cs", "cp1250_czech_cs", "tis620_thai_ci", "utf8mb4_czech_ci",
+            "utf8mb4_general_ci", "utf16_bin", "ucs2_bin", "gbk_chinese_ci")),
+        *((it + KEY, REALS) for it in ("float", "float(7,3)", "double(20,2)", "decimal(9,3) zerofill")),
+        *((it + KEY, DATES) for it in ("date", "datetime(3)", "timestamp(3) DEFAULT 0")),
+        *((it + KEY, "0|1|2|3|5|7") for it in (
+            "set('', 'a', 'b')", "set('a', '', 'b')", "enum('b', '', '1')",
+            "enum('b', 'a') CHARSET binary", r"enum('a\\b', 'c\nd', ' e', '\t')", "enum('b', 'é') CHARSET utf32",
+            "year", "bit(3)")),
+        ("text, PRIMARY KEY (c(1), id)", f"{TEXTS}|CONCAT(REPEAT('a', 40000), 'c')|CONCAT(REPEAT('a', 40000), 'b')"),
+        ("varchar(4) COLLATE utf8mb4_unicode_ci, PRIMARY KEY (c(1), id)", TEXTS),
+        ("blob, PRIMARY KEY (c(1), id)", TEXTS),
+        ("varbinary(4), PRIMARY KEY (c DESC, id)", TEXTS),
+        ("int NOT NULL, KEY (id, c), UNIQUE (c, id)", "2|1"),
+        ("int NOT NULL, UNIQUE z (c, id), UNIQUE a (id)", "2|1"),
+        ("varchar(4) NOT NULL, UNIQUE (c(2), id)", "2|1"),
+        ("tinyblob NOT NULL, UNIQUE (c(255), id)", "2|1"),
+        ("text, v text AS (CONCAT(c, 'x')) VIRTUAL, w json AS (JSON_ARRAY(c)) VIRTUAL", "'a'|NULL"),
+        ("char(0), b binary(0), y year, u int unsigned DEFAULT 4294967295", "''|NULL"),
+        ("json", "'-0.0'|'1e15'|'123456789012345678.0'|'1e-15'|'1.2345678901234567e-14'|"
+                 "'1234567890123456.5'|'{\"\": []}'|JSON_ARRAY(b'1', x'', 0.00)"),
+    ],
+    "mysql": [
+        *((f"{kind}(4) COLLATE utf8mb4_0900_{it}{KEY}", TEXTS) for kind in ("char", "varchar")
+          for it in ("bin", "ai_ci")),
+        ("int, v int AS (id + 1) VIRTUAL NOT NULL, UNIQUE (v)", "2|1"),
+        ("json, u int unsigned DEFAULT 4294967295, INDEX ((CAST(c AS UNSIGNED ARRAY)))", "'[1, 2]'"),
+        ("json, INDEX ((CAST(c AS char(9) ARRAY))), l char(1) CHARSET latin1 DEFAULT 'é'", "'[\"a\"]'"),
+    ],
+    "mariadb": [
+        *((f"{kind}(4) COLLATE utf8mb4_{it}{KEY}", TEXTS) for kind in ("char", "varchar")
+          for it in ("nopad_bin", "uca1400_nopad_ai_ci")),
+        ("text NOT NULL, UNIQUE (c, id)", "2|1"),
+        ("int NOT NULL, UNIQUE (c, id) USING HASH", "2|1"),
+        ("int, s date DEFAULT 20200101, e date DEFAULT 20210101, PERIOD FOR p (s, e), "
+         "PRIMARY KEY (id, p WITHOUT OVERLAPS)", "2|1"),
+        ("uuid" + KEY, "|".join(f"'{a}0000000-0000-{v}000-{w}000-00000000000{9 - a}'"
+                                for a in (1, 2) for v in "147" for w in "08c")),
+        ("inet6" + KEY, "'::'|'::1.2.3.4'|'::ffff:1.2.3.4'|'1::'|'::2020'"),
+    ],
+}
+
+
+def odd_tables(it: Pipeline) -> None:
+    """The snapshot, the binlog and an incremental snapshot agree on the keys, rows and schemas of unusual tables."""
+    def fill(table: str, values: str) -> str:
+        rows = ", ".join(f"({row}, {value})" for row, value in enumerate(values.split("|") * 2))
+        return f"""SET sql_mode = 'ALLOW_INVALID_DATES,PAD_CHAR_TO_FULL_LENGTH'; DELETE FROM {table};
+                   INSERT IGNORE INTO {table} (id, c) VALUES {rows};"""
+
+    tables = {f"t{index}": case for index, case in enumerate(COLUMNS["both"] + COLUMNS[it.server.kind])}
+    for table, (rest, values) in tables.items():
+        it.sql(f"CREATE TABLE {table} (id int NOT NULL, c {rest}); {fill(table, values)}")
+    it.stream(LOSSLESS | {
+        "incremental.snapshot.chunk.size": 1, "event.converting.failure.handling.mode": "warn",
+        "value.converter": "org.apache.kafka.connect.json.JsonConverter", "tombstones.on.delete": False,
+        "transforms": "one", "transforms.one.type": "org.apache.kafka.connect.transforms.RegexRouter",
+        "transforms.one.regex": r"(.*\.t)\d+", "transforms.one.replacement": "$1"})
+    it.sql("".join(fill(table, values) for table, (_, values) in tables.items()))
+    it.catch_up()
+    it.snapshot(r".*\.t\d+", "--wait", "--surrogate-key", "id").check_returncode()
+    found: dict[tuple[str, str], list[Any]] = {}
+    for record in it.reader("t").read_to_end():
+        value = json.loads(record.value or "")
+        event, fields = value["payload"], value["schema"]["fields"][0]["fields"]
+        way = "incremental" if event["source"]["snapshot"] == "incremental" else event["op"]
+        found.setdefault((event["source"]["table"], way), []).append(
+            str((record.key, event["after"] or event["before"], fields[1:])))
+    wrong = []
+    for table, (rest, _) in tables.items():
+        for way in ("c", "d", "incremental"):
+            read, other = sorted(found[table, "r"]), sorted(found.get((table, way), []))
+            if read != other:
+                wrong.append(f"{rest}, {way}: {len(other)} of {len(read)} rows, "
+                             f"{sorted({*read} - {*other})[:1]!s:.230} != {sorted({*other} - {*read})[:1]!s:.230}")
+    expect(not wrong, "\n".join(wrong))
+
+
+def hidden_key(it: Pipeline) -> None:
+    """The snapshot has a generated primary key that the catalog hides."""
+    if it.server.is_mariadb:
+        return
+    setting = "SET GLOBAL show_gipk_in_create_table_and_information_schema"
+    it.sql(f"""SET sql_generate_invisible_primary_key = 1; CREATE TABLE t (id int); INSERT INTO t VALUES (5), (6);
+               {setting} = 0""")
+    it.stream()
+    it.sql(f"DELETE FROM t WHERE id = 6; {setting} = 1")
+    it.catch_up()
+    expect(it.copy() == [{"my_row_id": 1, "id": 5}], str(it.copy()))
+
+
+def swapped(it: Pipeline) -> None:
+    """An online schema change replaces a table before the snapshot reaches it, and no row is lost."""
+    key = "snapshot.select.statement.overrides"
+    it.sql(f"""{TABLE}; INSERT INTO t VALUES (1, 1, ''), (2, 2, ''); CREATE TABLE ghost LIKE t;
+               CREATE TABLE a (id int PRIMARY KEY); INSERT INTO a VALUES (1)""")
+    with Session(it.server.port, it.name) as tool:
+        tool("DO GET_LOCK('swap', 0); INSERT INTO ghost SELECT * FROM t WHERE id = 1")
+        it.start({"table.exclude.list": ".*ghost,.*old", key: "swapped.a",
+                  f"{key}.swapped.a": "SELECT * FROM swapped.a WHERE GET_LOCK('swap', 600)"})
+        wait_for("the snapshot", lambda: "User lock" in str(tool("SHOW PROCESSLIST")))
+        tool("INSERT INTO ghost SELECT * FROM t WHERE id = 2; RENAME TABLE t TO old, ghost TO t")
+    it.check_copy()
+
+
+def savepoint_names(it: Pipeline) -> None:
+    """Names that differ only in accents are one savepoint."""
+    it.sql(f"{TABLE}; CREATE TABLE plain (id int) ENGINE = MyISAM")
+    it.stream()
+    steps = ["SAVEPOINT e", "SAVEPOINT É", "ROLLBACK TO e", "SAVEPOINT 中", "SAVEPOINT 表", "ROLLBACK TO 中", "COMMIT"]
+    it.sql("BEGIN; INSERT INTO plain VALUES (1);"
+           + "".join(f"INSERT INTO t VALUES ({row}, 0, ''); {step};" for row, step in enumerate(steps)))
+    it.check_copy()
+
+
+def temporary(it: Pipeline) -> None:
+    """The TRUNCATE of a temporary table does not empty the copy of the table that it hides."""
+    it.sql(TABLE)
+    it.stream({"skipped.operations": "none"})
+    it.sql("SET binlog_format = STATEMENT; CREATE TEMPORARY TABLE u (n int); CREATE TEMPORARY TABLE t (n int);"
+           "TRUNCATE t")
+    it.fails("hides temporary.t")
+
+
+def inexact(it: Pipeline) -> None:
+    """Under the connector's own name, changed values and unlogged cascades stop the task."""
+    it.sql("CREATE TABLE t (id int PRIMARY KEY, b bigint unsigned, d date) COMMENT 'no ON DELETE CASCADE'")
+    it.stream({"connector.class": it.server.kind})
+    for row, key, value in [(f"1, {2 ** 63}, NULL", "bigint.unsigned.handling.mode", "precise"),
+                            ("2, 0, '2024-00-00'", "event.converting.failure.handling.mode", "warn")]:
+        it.sql(f"INSERT INTO t VALUES ({row})")
+        it.fails(key)
+        it.stream({key: value})
+    it.sql("""CREATE TABLE child (id int PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE
+              CASCADE); INSERT INTO child VALUES (1), (2); DELETE FROM t WHERE id = 1""")
+    if not it.server.is_mariadb:
+        it.check_copy("child")
+        return
+    it.fails("CASCADE")
+    expect("CASCADE" in str(it.worker.request("PUT", "/connectors/inexact/config", it.config).body), "it was accepted")
+    it.stream({"inexact.copy.handling.mode": "warn"})
+    it.shows("child (foreign key)")
+    it.sql("CREATE TABLE y (y year(2)); INSERT INTO y VALUES (70)")
+    it.fails("year(2)")
+
+
+def repeats(it: Pipeline) -> None:
+    """With exactly-once delivery, a restart repeats no row of a chunk, and none of a table without a key."""
+    rows = f"SELECT n id, REPEAT('x', IF(n = 50, 2000000, 1)) note FROM {numbers(1, 60)} ORDER BY n"
+    it.sql(f"CREATE TABLE keyless AS {rows}; CREATE TABLE t (PRIMARY KEY (id)) AS {rows};"
+           "CREATE TABLE s (id text, type text, data text)")
+    with exactly_once(it):
+        # The broker rejects the large row.
+        it.start({"connector.class": it.server.kind, "max.batch.size": 5, "signal.data.collection": "repeats.s"})
+        it.fails("repeats.keyless")
+        it.start()
+        it.fails("rows twice")
+        it.stream({"snapshot.mode": "no_data"})
+        it.sql("""INSERT INTO s VALUES ('a', 'execute-snapshot', '{"data-collections": ["repeats.t"]}')""")
+        it.fails("repeats.t")
+        expect(bool(it.events()), "no part of the chunk was committed")
+        it.stream({"column.truncate.to.1.chars": ".*note"})
+        it.shows('"completed"')
+        it.catch_up()
+    ids = [event["after"]["id"] for event in it.events()]
+    expect(ids == list(range(1, 61)), str(ids))
+
+
+SCENARIOS: list[Callable[[Pipeline], None]] = [odd_tables, hidden_key, savepoint_names, temporary, inexact, repeats]
