@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use data::decimal::parts;
+use data::decimal::has_same_digits;
 use data::json::{MAX_DEPTH, Scanner, Syntax, write_utf8_string};
 use foldhash::HashMap;
 use pyo3::exceptions::PyValueError;
@@ -72,9 +72,7 @@ fn prints_as(text: &str, float: f64) -> bool {
     if text.len() <= f64::DIGITS as usize && !text.contains(['e', 'E']) {
         return true;
     }
-    let significant = |text: &str| parts(text).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned());
-    float.is_finite()
-        && serde_json::to_string(&float).is_ok_and(|it| it == text || significant(&it) == significant(text))
+    float.is_finite() && serde_json::to_string(&float).is_ok_and(|it| has_same_digits(&it, text))
 }
 
 fn read_items(scanner: &mut Scanner<'_>, items: &mut Vec<Value>) -> data::Result<()> {

@@ -149,8 +149,38 @@ pub fn parts(number: &str) -> Option<(&'static str, String, i64)> {
     })
 }
 
+fn significant(number: &str) -> Option<String> {
+    parts(number).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned())
+}
+
+/// Whether two numbers have the same significant digits.
+pub fn has_same_digits(number: &str, other: &str) -> bool {
+    number == other || significant(number) == significant(other)
+}
+
+/// Whether `number` has a fraction of at most `places` digits, apart from trailing zeros.
+fn is_amount(number: &str, places: usize) -> bool {
+    parts(number).is_some_and(|(_, digits, exponent)| {
+        let zeros = digits.len() - digits.trim_end_matches('0').len();
+        exponent < 0 && -exponent <= (places + zeros) as i64
+    })
+}
+
+/// Like [`keeps_digits`], for a number without a declared type that `print` will write again. Printers differ on a
+/// double that is halfway between two shortest texts, such as 80046999920793.125.
+#[inline]
+pub fn keeps_digits_with(text: &str, double: f64, print: impl FnOnce(f64) -> String) -> bool {
+    // A double that is halfway between two amounts has at most 9 decimal places, so it is a multiple of 2^-9.
+    let may_be_halfway = text.len() > f64::DIGITS as usize && (double * 512.0).fract() == 0.0;
+    keeps_digits(text, double)
+        && (!may_be_halfway || !is_amount(text, size_of::<f64>()) || has_same_digits(text, &print(double)))
+}
+
 /// Whether `float`, which is the nearest to the JSON number `text`, keeps its digits. That holds if the text is the
-/// float printed with at most 17 digits, or is its exact value as an integer.
+/// float printed with at most 17 digits, as by C's `%.17g`, or is its exact value as an integer.
+///
+/// An amount, which has 1 to 8 decimal places (4 for an `f32`), must be a shortest text of the float. So
+/// 80046999920793.59 fails, because it would be printed as 80046999920793.6.
 pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -> bool {
     if text.len() < 2 * size_of::<F>() && !text.bytes().any(|byte| byte | 0x20 == b'e') {
         return true;
@@ -161,12 +191,15 @@ pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -
     if is_printed && shortest.strip_prefix(text.as_bytes()).is_some_and(|rest| rest.first() == Some(&0)) {
         return true;
     }
-    let significant = |text: &str| parts(text).map(|(_, digits, _)| digits.trim_end_matches('0').to_owned());
     let Some(digits) = significant(text).filter(|_| wide.is_finite()) else { return false };
     let is_same = |printed: String| significant(&printed).is_some_and(|it| it == digits);
     match digits.len() {
         0 => true,
-        count @ ..=17 => is_same(format!("{float:e}")) || is_same(format!("{float:.*e}", count - 1)),
+        count @ ..=17 => significant(&format!("{float:e}")).is_some_and(|shortest| {
+            shortest == digits
+                || is_same(format!("{float:.*e}", count - 1))
+                    && (count == shortest.len() || !is_amount(text, size_of::<F>()) || is_same(format!("{wide:e}")))
+        }),
         _ => format!("{wide:.0}") == text,
     }
 }

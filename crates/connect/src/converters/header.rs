@@ -8,7 +8,7 @@ use connect_api::{
     Config, Converter, Data, Decimal, Encoded, Error, Logical, RawHeader, Result, Role, Schema, Step, Text, Type, Value,
 };
 use formats::data::Loss;
-use formats::data::decimal::keeps_digits;
+use formats::data::decimal::keeps_digits_with;
 pub(crate) use formats::data::time::DAY_MS;
 use jiff::Timestamp;
 
@@ -205,7 +205,8 @@ impl Parser<'_> {
             return Some(smallest_integer(integer));
         }
         let (single, double): (f32, f64) = (text.parse().ok()?, text.parse().ok()?);
-        Some(match decimal.scale() != 0 && keeps_digits(text.trim_start_matches('+'), double) {
+        let is_double = keeps_digits_with(text.trim_start_matches('+'), double, connect_api::java_float);
+        Some(match decimal.scale() != 0 && is_double {
             true if single.to_string() == double.to_string() => Value::Float32(single),
             true => Value::Float64(double),
             false => Value::Decimal(decimal),
@@ -281,7 +282,7 @@ mod tests {
             ("int32", vec!["40000"]),
             ("float32", vec!["1.5"]),
             ("float64", vec!["3.141592653589793"]),
-            ("decimal", vec!["123456789012345678901234567890"]),
+            ("decimal", vec!["123456789012345678901234567890", "80046999920793.59"]),
             ("boolean", vec!["true"]),
             ("date", vec!["2024-02-29", "1969-12-31"]),
             ("time", vec!["01:02:03.004Z"]),

@@ -115,6 +115,25 @@ fn numbers_keep_their_digits() {
 }
 
 #[test]
+fn amounts_are_rewritten_unchanged_and_printed_floats_are_not_rounded() {
+    use crate::{Losses, decimal::has_same_digits, java_float};
+    for step in 0..8000u64 {
+        let mut amount = (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (2 << 53) + (1 << 50)).to_string();
+        amount.insert(amount.len() - 1 - step as usize % 8, '.');
+        assert!(has_same_digits(&amount, &rewritten(&amount)), "{amount}");
+        let double: f64 = amount.parse().unwrap();
+        let single = (double / 1e7) as f32;
+        let (_, mut losses) = Losses::of(|| {
+            (
+                [java_float(double), serde_json::to_string(&double).unwrap()].map(|it| super::float::<f64>(&it)),
+                [java_float(single), serde_json::to_string(&single).unwrap()].map(|it| super::float::<f32>(&it)),
+            )
+        });
+        assert_eq!(losses.next(), None, "{amount}");
+    }
+}
+
+#[test]
 fn each_change_is_noted() {
     use crate::{Loss, Losses};
     let row = r#"{"type":"struct","fields":[{"type":"float","optional":true,"default":1,"field":"a"}]}"#;
@@ -122,6 +141,8 @@ fn each_change_is_noted() {
         (row, "{}", None),
         (row, r#"{"a":null}"#, Some(Loss::NullToDefault)),
         (row, r#"{"a":16777217}"#, Some(Loss::Rounded)),
+        (row, r#"{"a":1234567.12}"#, Some(Loss::Rounded)),
+        (r#"{"type":"double"}"#, "80046999920793.59", Some(Loss::Rounded)),
         (row, r#"{"b":1}"#, Some(Loss::DroppedField)),
         (row, r#"{"a":1,"a":2}"#, Some(Loss::DuplicateKey)),
         ("null", r#""\ud800""#, Some(Loss::InvalidText)),

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use data::decimal::{keeps_digits, parts};
+use data::decimal::{keeps_digits_with, parts};
 use data::json::{Scanner, Syntax};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -97,7 +97,8 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
             && token.parse::<u64>().is_err()
             && let Ok(float) = token.parse::<f64>()
         {
-            if !keeps_digits(token, float) || is_long_integer(token) {
+            if !keeps_digits_with(token, float, |it| serde_json::Value::from(it).to_string()) || is_long_integer(token)
+            {
                 long.push((at..at + token.len(), float));
             }
             let is_nonzero = token.trim_start_matches(['-', '0', '.']).starts_with(|it: char| it.is_ascii_digit());

@@ -54,12 +54,19 @@ fn json_keeps_floats_and_the_order_of_sorted_maps() {
 fn json_rejects_input_that_an_untyped_value_would_round() {
     type Row = (f64, BTreeMap<String, serde_json::Value>);
     let read = |text: String| Codec::<Row>::decode(&Json, &Field::value("topic"), text.as_bytes());
-    for number in ["18446744073709551616", "-9223372036854775809", "0.1234567890123456789", "9007199254740993.0"] {
+    for number in [
+        "18446744073709551616",
+        "-9223372036854775809",
+        "0.1234567890123456789",
+        "9007199254740993.0",
+        "80046999920793.59",
+        "80046999920793.13",
+    ] {
         let error = read(format!(r#"[0,{{"a":[{number}]}}]"#)).unwrap_err().to_string();
         assert!(error.contains("would round the number at byte 9"), "{error}");
         assert!(read(format!(r#"[{number},{{"a":"{number}","b":0.5}}]"#)).is_ok(), "{number}");
     }
-    for number in ["18446744073709551615", "0.30000000000000004", "1.50000000000000000000"] {
+    for number in ["18446744073709551615", "0.30000000000000004", "80046999920793.12", "1.50000000000000000000"] {
         assert!(read(format!(r#"[0,{{"a":{number}}}]"#)).is_ok(), "{number}");
     }
 }
