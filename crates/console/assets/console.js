@@ -44,11 +44,11 @@
     document.body.classList.toggle("is-stale", Boolean(text));
   }
 
-  // Replacing an element would discard what the user is typing or selecting in it.
+  // Replacing an element would discard what the user is typing, clicking or selecting in it.
   function isInUse(element) {
     const selection = getSelection();
     const isTyping = element.contains(document.activeElement) && document.activeElement.matches("input, select, textarea");
-    return isTyping || (!selection.isCollapsed && element.contains(selection.anchorNode));
+    return isTyping || element.matches(":active") || (!selection.isCollapsed && element.contains(selection.anchorNode));
   }
 
   // Keeps the open details, the scroll positions and the keyboard focus.
