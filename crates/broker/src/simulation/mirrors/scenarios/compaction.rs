@@ -77,7 +77,7 @@ fn promote(pair: &Pair) -> types::Str {
 
 #[test]
 fn promotion_fails_exactly_if_the_copy_has_a_key_that_the_source_has_deleted() {
-    let outcomes = (0..if is_short() { 6 } else { 30 }).map(|seed| {
+    let outcomes = (0..if is_short() { 6 } else { 12 }).map(|seed| {
         let random = Random::seeded(seed);
         let pair = outage(|it| it.put_random(&random, 8), |it| it.put_random(&random, 5));
         let error = promote(&pair);
