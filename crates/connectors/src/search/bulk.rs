@@ -94,7 +94,13 @@ impl Writer {
     ) -> Result<(Vec<Operation<'a>>, Option<String>)> {
         let (mut again, mut repeated, mut cause) = (Vec::new(), HashSet::new(), None);
         for (mut operation, item) in sent {
-            if let Some(version) = next_condition(operation.version, &item)? {
+            // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
+            // could remove a document that starts at version 0 after `index.gc_deletes`.
+            let is_deleted = operation.action == "delete"
+                && operation.alias.is_some()
+                && matches!(operation.version, Version::Unread(1..))
+                && item.error_type() == "document_missing_exception";
+            if !is_deleted && let Some(version) = next_condition(operation.version, &item)? {
                 if matches!(operation.version, Version::Present(..)) {
                     cause = Some(item.describe());
                 }

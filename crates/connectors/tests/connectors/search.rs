@@ -182,6 +182,25 @@ async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
 }
 
 #[tokio::test]
+async fn delete_delayed_past_gc_deletes_does_not_remove_a_newer_document() {
+    let Some(server) = OpenSearch::get().await else { return };
+    server.call(Method::PUT, "/again", json!({"settings": {"gc_deletes": "1h"}})).await;
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let url = flaky_proxy(server.clone(), Random::seeded(0), sent.clone()).await;
+    let (_, mut task) =
+        task(&url, &[("write.method", "upsert"), ("max.retries", "99"), ("retry.backoff.ms", "0")]).await;
+    let values = [plain("{}"), Data::NULL, Data::NULL, plain(r#"{"n":1}"#)];
+    let batch = Vec::from_iter((0..).zip(values).map(|(at, it)| record("again", at, Data::schemaless(1), it)));
+    task.put(&batch[..3]).await.unwrap();
+    // With a negative time, the server forgets a delete at once.
+    server.call(Method::PUT, "/again/_settings", json!({"gc_deletes": "-1"})).await;
+    task.put(&batch[3..]).await.unwrap();
+    let late: String = sent.lock().unwrap().drain(..).filter(|it| it.starts_with(r#"{"delete""#)).collect();
+    assert!(server.request(Method::POST, "/_bulk", late).await.0.is_success());
+    assert_eq!(json!(server.documents("again").await), json!({"1": {"n": 1}}));
+}
+
+#[tokio::test]
 async fn unexplained_conflict_fails_the_task_and_changes_nothing() {
     let Some(server) = OpenSearch::get().await else { return };
     server.call(Method::PUT, "/replay", json!({"settings": {"gc_deletes": "1h"}})).await;
