@@ -22,6 +22,8 @@ pub(super) const CLASSES: &[&str] = &[
 ];
 const DOTS: &str =
     "a field's name has a dot, so its updates need `change.stream.full.document=updateLookup` in the source";
+const AMBIGUOUS: &str = "a dot in an update was read as a nested field. If names can have dots, set \
+    `change.stream.full.document=updateLookup` in the source; `change.stream.show.expanded.events=true` detects them";
 
 /// The writes of an event. Tombstones and DDL have none.
 pub(super) fn writes(config: &Config, documents: &mut Documents<'_>) -> Result<Vec<Write>> {
@@ -69,7 +71,7 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     }
     let key = take(&mut event, "documentKey");
     match &*event.get_str("operationType").map_err(|_| lacks("operationType"))?.to_lowercase() {
-        "update" if !has(&event, "fullDocument") => deltas(key?, take(&mut event, "updateDescription")?),
+        "update" if !has(&event, "fullDocument") => deltas(config, key?, take(&mut event, "updateDescription")?),
         kind @ ("insert" | "replace" | "update") => {
             Ok(vec![Write::replace(key?, take(&mut event, "fullDocument")?, kind != "update")?])
         }
@@ -78,16 +80,23 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     }
 }
 
-fn deltas(key: Document, mut description: Document) -> Result<Vec<Write>> {
+fn deltas(config: &Config, key: Document, mut description: Document) -> Result<Vec<Write>> {
+    let is_disambiguated = has(&description, "disambiguatedPaths");
     let paths = take(&mut description, "disambiguatedPaths").unwrap_or_default();
     if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
         return Err(Error::data(DOTS));
     }
     let (mut writes, mut removed) = (Vec::new(), Document::new());
+    let check = |path: &str| {
+        if !is_disambiguated && path.contains('.') {
+            config.warnings().warn(HANDLER, AMBIGUOUS);
+        }
+    };
     // One update cannot both shorten an array and change its items.
     for truncation in description.get_array("truncatedArrays").into_iter().flatten() {
         let found = truncation.as_document().and_then(|it| it.get_str("field").ok().zip(it.get("newSize")));
         let (path, size) = found.ok_or_else(|| lacks("truncatedArrays"))?;
+        check(path);
         writes.push(Write::delta(key.clone(), doc! {"$push": {path: {"$each": [], "$slice": size}}})?);
     }
     for path in description.get_array("removedFields").map_err(|_| lacks("removedFields"))? {
@@ -95,6 +104,7 @@ fn deltas(key: Document, mut description: Document) -> Result<Vec<Write>> {
     }
     let mut update = doc! {"$set": take(&mut description, "updatedFields")?, "$unset": removed};
     retain(&mut update, &|_, paths| paths.as_document().is_some_and(|it| !it.is_empty()));
+    update.values().filter_map(Bson::as_document).flat_map(Document::keys).for_each(|path| check(path));
     if !update.is_empty() {
         writes.push(Write::delta(key, update)?);
     }

@@ -76,6 +76,9 @@ impl Ids {
             }
             Ids::Fields(side, projection) => {
                 let mut fields = documents.require(*side)?.clone();
+                if let Some(path) = projection.as_ref().and_then(|it| it.emptied(&fields)) {
+                    return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
+                }
                 projection.iter().for_each(|it| it.apply(&mut fields));
                 Some(Bson::Document(fields)).filter(has_value)
             }

@@ -27,6 +27,28 @@ impl Projection {
         self.paths.iter().find(|path| self.allows && !has(document, path)).map(|path| path.join("."))
     }
 
+    /// A path in the allow list that ends at a document with fields, of which the list keeps none.
+    pub(super) fn emptied(&self, document: &Document) -> Option<String> {
+        fn has_fields(value: &Bson, path: &[String]) -> bool {
+            match (value, path.split_first()) {
+                (Bson::Array(items), _) => items.iter().any(|it| it.as_document().is_some() && has_fields(it, path)),
+                (Bson::Document(inner), Some((first, rest))) => inner.get(first).is_some_and(|it| has_fields(it, rest)),
+                (Bson::Document(inner), None) => !inner.is_empty(),
+                _ => false,
+            }
+        }
+        let continues = |path: &[String], other: &[String]| {
+            let agrees =
+                path.iter().zip(other).all(|(name, it)| name == it || it == "*" || it == "**" || has_prefix(name, it));
+            agrees && (other.len() > path.len() || other.last().is_some_and(|it| it.len() > 1 && it.ends_with('*')))
+        };
+        let is_emptied = |path: &[String]| {
+            document.get(&path[0]).is_some_and(|it| has_fields(it, &path[1..]))
+                && !self.paths.iter().any(|other| continues(path, other))
+        };
+        self.paths.iter().find(|path| self.allows && is_emptied(path)).map(|path| path.join("."))
+    }
+
     pub(super) fn apply(&self, document: &mut Document) {
         match self.allows {
             true => allow(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))),

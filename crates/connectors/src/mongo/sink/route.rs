@@ -59,6 +59,11 @@ impl Route {
         Ok(Arc::new(Route { config, strategy, fields: fields.map(|mut it| it.pop()) }))
     }
 
+    /// Whether records name their database or collection.
+    pub(super) fn is_mapped(&self) -> bool {
+        self.fields.iter().any(Option::is_some)
+    }
+
     pub(super) fn plan(&self, record: &SinkRecord) -> Result<(Namespace, Vec<Write>)> {
         let (config, documents) = (&self.config, &mut Documents::new(record));
         reporting(config, "value.converter", || {

@@ -88,6 +88,10 @@ impl Strategy {
     fn by_id(&self, mut value: Document) -> Result<Write> {
         let id =
             value.remove(ID).ok_or_else(|| Error::data("a post processor has removed `_id`; keep it in the list"))?;
+        if id == Bson::Null {
+            let message = "all values whose `_id` is null are written to one document";
+            self.warnings.warn(ID_STRATEGY, format_args!("{message}; set `{OVERWRITES}=true`"));
+        }
         let key = self.key(id, self.class.contains("BusinessKey"))?;
         if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
             self.warnings.warn(STRATEGY, "a field whose name has a dot was written as a path");

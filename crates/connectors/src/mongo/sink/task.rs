@@ -24,6 +24,9 @@ const MAX_STATEMENTS: usize = 1000;
 const MAX_COMMAND_BYTES: usize = 4 << 20;
 /// A full list is emptied.
 const MAX_KNOWN_TIME_SERIES: usize = 1024;
+const INVALID_NAMESPACE: i32 = 73;
+/// For a whole command, these errors concern its options, such as the write concern.
+const OPTION_CODES: [i32; 2] = [2, 9];
 const DUPLICATE_KEY: i32 = 11000;
 const PATH_NOT_VIABLE: i32 = 28;
 /// The errors that concern one document. Tolerating others would empty the topic into the dead letter queue.
@@ -153,8 +156,10 @@ impl WriteTask {
         let statements = RawArrayBuf::from_iter(self.pending.range(..count).map(|it| &it.write.statement));
         let mut command = encode(&command)?;
         command.append(CString::try_from(list).map_err(Error::failed)?, &statements);
+        let is_about_record =
+            |code: i32| DOCUMENT_CODES.contains(&code) && (code != INVALID_NAMESPACE || first.route.is_mapped());
         let response = match self.client.command(database, command, self.session.as_mut()).await {
-            Err(error) if DOCUMENT_CODES.contains(&client::code(&error)) => {
+            Err(error) if is_about_record(client::code(&error)) && !OPTION_CODES.contains(&client::code(&error)) => {
                 self.limit = count.div_ceil(2);
                 return Ok((count == 1).then(|| (client::code(&error), failure(error))));
             }
@@ -164,7 +169,7 @@ impl WriteTask {
             return Err(describe(error).1);
         }
         let error = response.get_array("writeErrors").and_then(|it| it.get_document(0)).ok();
-        if let Some((_, error)) = error.map(describe).filter(|(code, _)| !DOCUMENT_CODES.contains(code)) {
+        if let Some((_, error)) = error.map(describe).filter(|(code, _)| !is_about_record(*code)) {
             return Err(error);
         }
         let applied = error.map_or(count, |it| (it.get_i32("index").unwrap_or(0) as usize).min(count - 1));
