@@ -109,6 +109,11 @@ pub trait TaskHost: Send + Sync {
     /// For a source: the stored offset of a source partition.
     async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>>;
 
+    /// For a source: the connector's source partitions that have a stored offset.
+    async fn stored_partitions(&self) -> Result<Vec<SourcePartition>> {
+        Ok(Vec::new())
+    }
+
     /// For a source: completes when the worker wants [`SourceTask::poll`] to return. It is safe to cancel.
     async fn interrupted(&self);
 

@@ -95,6 +95,12 @@ impl TaskHost for Host {
         }
     }
 
+    async fn stored_partitions(&self) -> Result<Vec<SourcePartition>> {
+        let Services::Source { offsets, .. } = &self.services else { return Ok(Vec::new()) };
+        offsets.store.refresh().await?;
+        Ok(offsets.store.all().into_iter().map(|(partition, _)| partition).collect())
+    }
+
     async fn interrupted(&self) {
         match &self.services {
             // An error means that the worker has dropped the task, which interrupts it too.

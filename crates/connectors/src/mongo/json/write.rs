@@ -35,11 +35,13 @@ pub(crate) struct Writer {
     out: Vec<u8>,
     /// It has written a stored field, such as `$date`, that a reader may take for a type.
     pub is_ambiguous: bool,
+    /// It has written a DBPointer in a style that has no wrapper for it.
+    pub has_untyped_pointer: bool,
 }
 
 impl Writer {
     pub(crate) fn new(style: Style) -> Writer {
-        Writer { style, out: Vec::new(), is_ambiguous: false }
+        Writer { style, out: Vec::new(), is_ambiguous: false, has_untyped_pointer: false }
     }
 
     pub(crate) fn text(&mut self, value: RawBsonRef<'_>) -> Result<&str> {
@@ -178,6 +180,7 @@ impl Writer {
 
     /// The driver exposes the parts of this type only through its encoding.
     fn pointer(&mut self, pointer: RawBsonRef<'_>) -> &mut Writer {
+        self.has_untyped_pointer |= self.style != Style::Canonical;
         let array = RawArrayBuf::from_iter([pointer]);
         let (name, id) = array.as_bytes().split_at(array.as_bytes().len() - 14);
         let [open, close] = if self.style == Style::Canonical { [r#"{"$dbPointer": {"#, "}}"] } else { ["{", "}"] };

@@ -5,6 +5,7 @@
 //!                                         └─► JSON, BSON, or a struct (schemas, infer, values)
 //! ```
 
+mod fragments;
 mod infer;
 mod keys;
 mod offset;

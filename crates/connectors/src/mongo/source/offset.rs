@@ -5,7 +5,7 @@
 //! also reports the deletes of documents that only the first attempt has copied.
 
 use connect_api::{Config, Error, Result, SourceOffset, SourcePartition};
-use mongodb::bson::{RawDocument, RawDocumentBuf};
+use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
 
 use crate::mongo::client::URI;
 use crate::mongo::json::{self, Style};
@@ -24,9 +24,31 @@ pub(super) fn partition(config: &Config) -> SourcePartition {
     SourcePartition::from_iter([("ns".to_owned(), config.get("offset.partition.name").unwrap_or(&default).into())])
 }
 
+/// For a connector without an offset: fails if it has one under other hosts, because a new start would leave a gap.
+pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result<()> {
+    fn path(partition: &SourcePartition) -> Option<&str> {
+        Some(partition.get("ns")?.as_str()?.split_once("://")?.1.split_once('/')?.1)
+    }
+    let own = partition(config);
+    match stored.iter().find(|it| path(it) == path(&own)) {
+        Some(old) if config.get("offset.partition.name").is_none() => Err(Error::fatal(format!(
+            "the hosts of `{URI}` have changed. To resume, set `offset.partition.name` to {}. To start again, reset \
+             the offsets",
+            old["ns"]
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The cluster time with which a token starts.
+pub(super) fn time(token: &RawDocument) -> Option<Timestamp> {
+    let bits = u64::from_str_radix(token.get_str("_data").ok()?.strip_prefix("82")?.get(..16)?, 16).ok()?;
+    Some(Timestamp { time: (bits >> 32) as u32, increment: bits as u32 })
+}
+
 /// `resume` is given during the copy.
 pub(super) fn new(id: &RawDocument, resume: Option<&RawDocument>) -> Result<SourceOffset> {
-    let mut offset = SourceOffset::from_iter([(ID.to_owned(), json::to_text(id, Style::Relaxed)?.into())]);
+    let mut offset = SourceOffset::from_iter([(ID.to_owned(), super::records::readable(id).into())]);
     if let Some(token) = resume {
         offset.insert(COPY.to_owned(), "true".into());
         offset.insert(RESUME.to_owned(), json::to_text(token, Style::Relaxed)?.into());

@@ -7,9 +7,12 @@ use futures_util::TryStreamExt;
 use mongodb::bson::{Bson, Document, RawArray, RawDocument, Timestamp, doc};
 use mongodb::raw_batch_cursor::RawBatchCursor;
 
+use super::fragments::SPLIT_STAGE;
 use super::keys::{BEFORE, COPY_DISK, COPY_PIPELINE, COPY_REGEX, EXPANDED, FULL, FULL_ONLY, START_TIME};
-use crate::mongo::client::{Client, DriverResult, failure};
+use crate::mongo::client::{Client, DriverResult, code, failure};
 use crate::mongo::{Namespace, document, documents, encode, json};
+
+const NOT_SUPPORTED_ON_VIEW: i32 = 167;
 
 /// Where a change stream starts.
 pub(super) enum Start<'a> {
@@ -49,6 +52,10 @@ impl Queries {
             batch_size: sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(1),
             start_time: start_time.map(parse_time).transpose()?,
         })
+    }
+
+    pub(super) fn splits_events(&self) -> bool {
+        self.pipeline.last().is_some_and(|stage| stage.contains_key(SPLIT_STAGE))
     }
 
     /// The first batch is empty, so its token is the stream's start.
@@ -100,7 +107,7 @@ impl Queries {
             "ns": {"$literal": {"db": database, "coll": collection}},
         }});
         if !self.pipeline.is_empty() {
-            pipeline.extend(self.pipeline.iter().cloned());
+            pipeline.extend(self.pipeline.iter().filter(|stage| !stage.contains_key(SPLIT_STAGE)).cloned());
             // As in the original's events, `ns` also follows the fields that the pipeline adds.
             let move_back = doc! {"$replaceWith": {"$mergeObjects": ["$$ROOT", {"ns": "$__"}]}};
             pipeline.extend([doc! {"$set": {"__": "$ns"}}, doc! {"$unset": "ns"}, move_back, doc! {"$unset": "__"}]);
@@ -112,7 +119,26 @@ impl Queries {
             "allowDiskUse": self.config.flag(COPY_DISK),
             "readConcern": {"level": "majority", "afterClusterTime": after},
         };
+        if let Some(collation) = self.copy_collation() {
+            let mut collated = command.clone();
+            collated.insert("collation", collation);
+            match client.cursor(database, collated, self.batch_size, None).await {
+                // A view allows only its own collation, and has no stream.
+                Err(error) if code(&error) == NOT_SUPPORTED_ON_VIEW => {}
+                outcome => return outcome,
+            }
+        }
         client.cursor(database, command, self.batch_size, None).await
+    }
+
+    /// `pipeline` must select the same documents as in the stream, which ignores a collection's default collation.
+    /// The copy's own stages keep that default unless `collation` is set.
+    fn copy_collation(&self) -> Option<Document> {
+        match self.collation.is_empty() {
+            _ if self.pipeline.is_empty() => None,
+            true => self.copy_pipeline.is_empty().then(|| doc! {"locale": "simple"}),
+            false => Some(self.collation.clone()),
+        }
     }
 
     /// The collections to copy.
@@ -163,9 +189,11 @@ async fn collections(client: &Client, database: &str, only: Option<&str>) -> Dri
     Ok(found)
 }
 
-/// The start of the oplog, if the user may read it.
-pub(super) async fn oldest_change(client: &Client) -> Option<Timestamp> {
-    let find = encode(&doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1}}).ok()?;
+/// The start of the oplog, if the user may read it, and whether that entry has initiated the replica set.
+pub(super) async fn oldest_change(client: &Client) -> Option<(Timestamp, bool)> {
+    let find = encode(&doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1, "o.msg": 1}}).ok()?;
     let response = client.command("local", find, None).await.ok()?;
-    response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)?.get_timestamp("ts")).ok()
+    let entry = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()?;
+    let message = entry.get_document("o").and_then(|it| it.get_str("msg"));
+    Some((entry.get_timestamp("ts").ok()?, message.ok() == Some("initiating set")))
 }

@@ -41,7 +41,8 @@ impl Output {
             "SimplifiedJson" => Style::Simplified,
             _ => Style::Legacy,
         };
-        Ok(Output { format, converter: Converter { writer: Writer::new(style), selects, key } })
+        let has_paths = matches!(format, Format::Given(_));
+        Ok(Output { format, converter: Converter { writer: Writer::new(style), selects, has_paths, key } })
     }
 
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
@@ -71,6 +72,7 @@ pub(super) struct Records {
 #[derive(Default)]
 struct Parts<'a> {
     id: Option<&'a RawDocument>,
+    operation: Option<&'a str>,
     ns: Option<&'a RawDocument>,
     key: Option<&'a RawDocument>,
     full: Option<RawBsonRef<'a>>,
@@ -95,6 +97,7 @@ impl Records {
         for (name, value) in event.iter().flatten() {
             match name.as_str() {
                 ID => parts.id = value.as_document(),
+                "operationType" => parts.operation = value.as_str(),
                 "ns" => parts.ns = value.as_document(),
                 "documentKey" => parts.key = value.as_document(),
                 "fullDocument" => parts.full = Some(value),
@@ -107,6 +110,10 @@ impl Records {
             skip("it has no `ns.db`, from which its topic is made");
             return Ok(None);
         };
+        if self.is_document_only && matches!(parts.operation, Some("drop" | "dropDatabase" | "rename")) {
+            let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
+            self.config.warnings().warn(FULL_ONLY, format_args!("{topic}: {message}"));
+        }
         let value = match parts.full {
             _ if !self.is_document_only => Some(event),
             Some(RawBsonRef::Document(document)) => Some(document),
@@ -132,6 +139,9 @@ impl Records {
                 "output.format.value",
                 "a field's name starts with `$`, so its JSON may be read as a type; use `bson`",
             );
+        }
+        if std::mem::take(&mut self.value.converter.writer.has_untyped_pointer) {
+            self.config.warnings().warn(FORMATTER, "a DBPointer was written as a document; use ExtendedJson");
         }
         match data.and_then(|it| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, it) })) {
             Ok(record) => Ok(Some(record)),
@@ -159,6 +169,6 @@ impl Records {
 }
 
 /// JSON, or hexadecimal BSON if the document has invalid UTF-8.
-fn readable(document: &RawDocument) -> String {
+pub(super) fn readable(document: &RawDocument) -> String {
     to_text(document, Style::Relaxed).unwrap_or_else(|_| crate::hex::hex(document.as_bytes()))
 }

@@ -1,5 +1,6 @@
 //! Reads one cursor at a time, reopens it after a failure, and tracks the offset.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::fragments::Fragments;
 use super::queries::{self, Queries, Start};
 use super::records::Records;
 use super::{keys, offset};
@@ -54,8 +56,11 @@ pub(super) struct ChangeTask {
     token: RawDocumentBuf,
     copy: Option<CopyProgress>,
     cursor: Option<RawBatchCursor>,
+    /// Whether the token was compared with the start of the oplog since the stream was opened.
+    is_oplog_checked: bool,
     /// A response, and the number of its events that have been returned.
     rest: Option<(RawBatch, usize)>,
+    fragments: Fragments,
     last_heartbeat: Instant,
 }
 
@@ -80,6 +85,9 @@ impl ChangeTask {
         let (queries, client) = (Queries::new(&config)?, Client::new(&context.connector).await?);
         let partition = offset::partition(&config);
         let stored = context.host.offset(&partition).await?;
+        if stored.is_none() {
+            offset::check_hosts(&config, &context.host.stored_partitions().await?)?;
+        }
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
         let was_copying = stored.as_ref().is_some_and(|it| it.contains_key(offset::COPY));
         if was_copying {
@@ -117,7 +125,9 @@ impl ChangeTask {
             token,
             copy,
             cursor: None,
+            is_oplog_checked: true,
             rest: None,
+            fragments: Fragments::default(),
             last_heartbeat,
         })
     }
@@ -133,7 +143,11 @@ impl ChangeTask {
         let mut cursor = match (self.cursor.take(), copied) {
             (Some(cursor), _) => cursor,
             (None, Some((namespace, after))) => self.queries.copy(&self.client, namespace, after).await?,
-            (None, None) => self.queries.watch(&self.client, Start::After(&self.token)).await?,
+            (None, None) => {
+                self.fragments.clear();
+                self.is_oplog_checked = false;
+                self.queries.watch(&self.client, Start::After(&self.token)).await?
+            }
         };
         // The cursor keeps its request across an interruption.
         let response = tokio::select! {
@@ -151,10 +165,16 @@ impl ChangeTask {
     /// Converts the events of a response after the first `done`.
     fn convert(&mut self, response: RawBatch, mut done: usize) -> Result<SourceBatch> {
         let (mut records, mut bytes, mut last, mut has_more) = (Vec::new(), 0, None, false);
+        let is_split = self.queries.splits_events();
         for event in response.doc_slices().map_err(failure)?.into_iter().skip(done) {
             let event =
                 event.ok().and_then(|it| it.as_document()).ok_or_else(|| Error::failed("a corrupt response"))?;
-            match (bytes < MAX_BATCH_BYTES).then(|| self.records.convert(event, &*self.host)) {
+            let whole = if is_split { self.fragments.join(event)? } else { Some(Cow::Borrowed(event)) };
+            let Some(whole) = whole else {
+                done += 1;
+                continue;
+            };
+            match (bytes < MAX_BATCH_BYTES).then(|| self.records.convert(&whole, &*self.host)) {
                 Some(Ok(record)) => records.extend(record),
                 Some(Err(error)) if last.is_none() => return Err(error),
                 // The events before an invalid one are delivered first.
@@ -163,7 +183,8 @@ impl ChangeTask {
                     break;
                 }
             }
-            (bytes, done, last) = (bytes + event.as_bytes().len(), done + 1, Some(event));
+            self.fragments.clear();
+            (bytes, done, last) = (bytes + whole.as_bytes().len(), done + 1, Some(event));
         }
         let id = last.map(|event| event.get_document(ID)).transpose();
         let id = id.map_err(|_| Error::fatal("`pipeline` must keep the `_id` of each event"))?;
@@ -179,6 +200,8 @@ impl ChangeTask {
                 self.token = id.to_owned();
                 self.batch(records, id)
             }
+            // The offset never points into a split event.
+            (None, None) if !self.fragments.is_empty() => Ok(SourceBatch::default()),
             (None, None) => self.advance(end_token(&response)?),
         };
         self.rest = has_more.then_some((response, done));
@@ -205,12 +228,10 @@ impl ChangeTask {
         let (code, error) = (client::code(&error), failure(error));
         let is_lost = code == HISTORY_LOST || (code == STREAM_FATAL && error.message.contains("not found"));
         let remedy = match code {
-            TOO_LARGE => "an event exceeds 16 MiB; remove fields with `$project` in `pipeline`",
-            _ if is_lost && tolerates_errors(&self.config) => return self.skip_gap(error).await,
-            _ if is_lost => {
-                "the resume token has left the oplog, so changes are lost. Reset the offsets and use \
-                 `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`"
+            TOO_LARGE => {
+                "an event exceeds 16 MiB; end `pipeline` with `$changeStreamSplitLargeEvent`, or use `$project`"
             }
+            _ if is_lost => return self.handle_gap(error).await,
             STREAM_FATAL | INVALID_TOKEN => "the stream cannot resume; check `pipeline` and the connector's offset",
             _ => {
                 if self.copy.is_some() {
@@ -222,8 +243,24 @@ impl ChangeTask {
         Err(Error::fatal(error.context(remedy)))
     }
 
-    async fn skip_gap(&mut self, error: Error) -> Result<SourceBatch> {
-        let oldest = queries::oldest_change(&self.client).await.map_or(Start::Now, Start::At);
+    /// A replica set that was initiated again, as after a restore, accepts an older token although it lacks the changes.
+    async fn is_oplog_replaced(&mut self) -> bool {
+        if std::mem::replace(&mut self.is_oplog_checked, true) {
+            return false;
+        }
+        let Some((start, true)) = queries::oldest_change(&self.client).await else { return false };
+        offset::time(&self.token).is_some_and(|time| time < start && Some(time) > self.queries.start_time)
+    }
+
+    async fn handle_gap(&mut self, error: Error) -> Result<SourceBatch> {
+        if !tolerates_errors(&self.config) {
+            return Err(Error::fatal(error.context(
+                "the resume token has left the oplog, so changes are lost. Reset the offsets and use \
+                 `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`",
+            )));
+        }
+        self.cursor = None;
+        let oldest = queries::oldest_change(&self.client).await.map_or(Start::Now, |(time, _)| Start::At(time));
         let next = match locate(&self.queries, &self.client, oldest).await {
             // Tokens sort by their time.
             Ok((token, _)) if token.get_str("_data").ok() > self.token.get_str("_data").ok() => token,
@@ -261,7 +298,10 @@ impl SourceTask for ChangeTask {
             return self.batch(Vec::new(), &self.token);
         }
         match self.read().await {
-            Ok(Some(response)) => self.convert(response, 0),
+            Ok(Some(response)) => match self.is_oplog_replaced().await {
+                true => self.handle_gap(Error::failed("the replica set was initiated after the token")).await,
+                false => self.convert(response, 0),
+            },
             Ok(None) => Ok(SourceBatch::default()),
             Err(error) => self.recover(error).await,
         }

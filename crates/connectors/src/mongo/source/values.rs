@@ -11,6 +11,8 @@ pub(super) struct Converter {
     pub writer: Writer,
     /// The schemas of keys, and the default one of events, are meant to omit fields.
     pub selects: bool,
+    /// Whether a field's name can be a path. In an inferred schema, it is always a stored name.
+    pub has_paths: bool,
     /// The configuration key of the schema.
     pub key: String,
 }
@@ -73,7 +75,8 @@ impl Converter {
             Loss::DuplicateKey.note_if(unused.insert(name, value).is_some());
         }
         for field in schema.fields() {
-            let value = match (unused.remove(&*field.name).or(nested(document, &field.name)?), &field.schema.default) {
+            let at_path = if self.has_paths { nested(document, &field.name)? } else { None };
+            let value = match (unused.remove(&*field.name).or(at_path), &field.schema.default) {
                 (Some(value), _) => self.convert(&field.schema, value),
                 (None, Some(default)) => Ok(default.clone()),
                 (None, None) if field.schema.optional => Ok(Value::Null),

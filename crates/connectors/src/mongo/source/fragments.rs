@@ -1,0 +1,52 @@
+//! Joins the fragments into which the server splits an event above 16 MiB. Each has some of the event's fields.
+
+use std::borrow::Cow;
+
+use connect_api::{Error, Result};
+use mongodb::bson::{RawDocument, RawDocumentBuf, rawdoc};
+
+use crate::mongo::ID;
+
+pub(super) const SPLIT_STAGE: &str = "$changeStreamSplitLargeEvent";
+const SPLIT: &str = "splitEvent";
+const MAX_FRAGMENTS: usize = 8;
+
+/// The fragments before an event's last one.
+#[derive(Default)]
+pub(super) struct Fragments(Vec<RawDocumentBuf>);
+
+impl Fragments {
+    /// The whole event with the token of its last fragment, or `None` if more fragments follow.
+    /// The last fragment can be passed again until `clear` is called.
+    pub(super) fn join<'a>(&mut self, event: &'a RawDocument) -> Result<Option<Cow<'a, RawDocument>>> {
+        let Ok(split) = event.get_document(SPLIT) else { return Ok(Some(Cow::Borrowed(event))) };
+        let [number, count] = ["fragment", "of"].map(|name| split.get_i32(name).unwrap_or(0) as usize);
+        if count > MAX_FRAGMENTS {
+            return Err(Error::fatal(format!(
+                "an event has over {MAX_FRAGMENTS} fragments; use `$project` in `pipeline`"
+            )));
+        } else if number != self.0.len() + 1 {
+            return Err(Error::fatal("the offset is inside a split event; set it to the token of an earlier event"));
+        } else if number < count {
+            self.0.push(event.to_owned());
+            return Ok(None);
+        }
+        let id = event.get_document(ID).map_err(Error::failed)?;
+        let mut whole = rawdoc! {"_id": id.to_owned()};
+        for member in self.0.iter().flat_map(|it| it.iter()).chain(event.iter()) {
+            let (name, value) = member.map_err(Error::data)?;
+            if !matches!(name.as_str(), ID | SPLIT) {
+                whole.append(name, value);
+            }
+        }
+        Ok(Some(Cow::Owned(whole)))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
