@@ -34,6 +34,18 @@ impl Value {
         self.export(py, false)
     }
 
+    /// A whole key or value for a user's function.
+    #[inline]
+    pub fn to_argument<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        match self {
+            Value::Verbatim(text) if text.as_str() == "null" => Err(PyValueError::new_err(
+                "a function cannot tell the JSON text null from a tombstone; before it, drop the record with \
+                 filter(col().is_not_null()), or replace the value with map_values(col().fill_null(...))",
+            )),
+            _ => self.export(py, true),
+        }
+    }
+
     /// With `copies_objects`, user code may change the result.
     pub fn export<'py>(&self, py: Python<'py>, copies_objects: bool) -> PyResult<Bound<'py, PyAny>> {
         let export = |value: &Value| value.export(py, copies_objects);

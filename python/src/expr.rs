@@ -32,6 +32,8 @@ pub enum Expr {
         function: Py<PyAny>,
         arguments: Vec<PyExpr>,
         wait: Py<PyAny>,
+        /// Whether the result becomes a key or a value as it is.
+        keeps_result: bool,
     },
 }
 
@@ -93,8 +95,9 @@ impl PyExpr {
             Expr::Operation(operation, arguments, function) => with_values(arguments, inputs, |values| {
                 operation(values).map_or_else(|| call(function, values, None), Ok)
             })?,
-            Expr::Call { function, arguments, wait } => {
-                with_values(arguments, inputs, |values| call(function, values, Some(wait)))?
+            Expr::Call { function, arguments, wait, keeps_result } => {
+                let result = with_values(arguments, inputs, |values| call(function, values, Some(wait)))?;
+                if *keeps_result { result.unshared()? } else { result }
             }
         }))
     }
@@ -138,7 +141,11 @@ fn item<'a>(parent: &'a Value, index: &Value) -> Option<Cow<'a, Value>> {
 #[inline(never)]
 fn call(function: &Py<PyAny>, arguments: &[&Value], wait: Option<&Py<PyAny>>) -> Result<Value, BoxError> {
     Ok(Python::attach(|py| {
-        let (function, export) = (function.bind(py), |value: &&Value| value.export(py, wait.is_some()));
+        let (function, export) =
+            (
+                function.bind(py),
+                |value: &&Value| if wait.is_some() { value.to_argument(py) } else { value.to_python(py) },
+            );
         let result = match arguments {
             [a] => function.call1((export(a)?,)),
             [a, b] => function.call1((export(a)?, export(b)?)),
@@ -193,8 +200,8 @@ impl PyExpr {
     }
 
     #[staticmethod]
-    fn call(function: Py<PyAny>, arguments: Vec<PyExpr>, wait: Py<PyAny>) -> PyExpr {
-        PyExpr(Expr::Call { function, arguments, wait }.into())
+    fn call(function: Py<PyAny>, arguments: Vec<PyExpr>, wait: Py<PyAny>, keeps_result: bool) -> PyExpr {
+        PyExpr(Expr::Call { function, arguments, wait, keeps_result }.into())
     }
 
     fn evaluate(&self, key: Value, value: Value) -> PyResult<Value> {

@@ -15,10 +15,12 @@ mod instance;
 mod interpreter;
 mod json;
 mod logs;
+mod models;
 mod operations;
 mod processor;
 mod query;
 mod registry;
+mod sharing;
 mod stream;
 mod table;
 mod topology;
@@ -47,6 +49,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<topology::PyGlobalTable>()?;
     module.add_class::<topology::PyTopology>()?;
     module.add_function(wrap_pyfunction!(interpreter::in_stream_thread, module)?)?;
+    module.add_function(wrap_pyfunction!(models::fits_float, module)?)?;
+    module.add_function(wrap_pyfunction!(models::missing_members, module)?)?;
     logs::register(module)?;
     broker::register(module)?;
     registry::register(module)

@@ -248,9 +248,9 @@ pub fn transform(
     value: &Value,
 ) -> Result<Value, BoxError> {
     let (returned, _) = lend(cx, Lent::Table, |py, context| {
-        function.bind(py).call1((context, key.export(py, true)?, value.export(py, true)?))
+        function.bind(py).call1((context, key.to_argument(py)?, value.to_argument(py)?))
     })?;
-    Ok(returned)
+    Ok(returned.unshared()?)
 }
 
 /// The factory of `_processor.Runner` until `init`, and then the task's runner.
@@ -292,7 +292,7 @@ impl Processor<Value, Value> for PythonProcessor {
         value: &Value,
     ) -> Result<(), BoxError> {
         run(cx, |py, context| {
-            let arguments = (context, key.export(py, true)?, value.export(py, true)?);
+            let arguments = (context, key.to_argument(py)?, value.to_argument(py)?);
             self.0.bind(py).call_method1(intern!(py, "process"), arguments)
         })
     }

@@ -101,7 +101,8 @@ impl PyStream {
 
     fn flat_map(&self, pairs: PyExpr) -> PyStream {
         self.step("flat-map", move |key, value, next| {
-            let pairs: Result<Vec<_>, _> = pairs.of_record(key, value)?.items()?.iter().map(Value::to_pair).collect();
+            let pairs: Result<Vec<_>, _> =
+                pairs.of_record(key, value)?.into_owned().into_items()?.iter().map(Value::to_pair).collect();
             pairs?.iter().for_each(|(key, value)| next.forward(key, value));
             Ok(())
         })
@@ -109,7 +110,7 @@ impl PyStream {
 
     fn flat_map_values(&self, values: PyExpr) -> PyStream {
         self.step("flat-map-values", move |key, value, next| {
-            values.of_record(key, value)?.items()?.iter().for_each(|value| next.forward(key, value));
+            values.of_record(key, value)?.into_owned().into_items()?.iter().for_each(|value| next.forward(key, value));
             Ok(())
         })
     }
@@ -122,7 +123,7 @@ impl PyStream {
             async move {
                 let (sender, receiver) = oneshot::channel();
                 let completion = PyCompletion(Mutex::new(Some(sender)));
-                Python::attach(|py| start.call1(py, (key.export(py, true)?, value.export(py, true)?, completion)))?;
+                Python::attach(|py| start.call1(py, (key.to_argument(py)?, value.to_argument(py)?, completion)))?;
                 let result = receiver.await.map_err(|_| PyRuntimeError::new_err("the event loop has closed"))??;
                 PyResult::Ok(Value::Tuple(Arc::new(vec![value, result])))
             }

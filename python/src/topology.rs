@@ -56,6 +56,10 @@ impl PyTopology {
         PyTopology(Topology::new(application_id))
     }
 
+    fn check_partitions(&self) {
+        self.0.check_partitions();
+    }
+
     fn stream(&self, topics: Vec<String>, key: PyCodec, value: PyCodec) -> PyStream {
         PyStream(self.0.stream(topics, key, value))
     }

@@ -85,6 +85,9 @@ class App:
 
     Each task awaits up to `async_concurrency` calls of each stateless `async` function at once. `config` has Kafka
     Streams' keys, and takes precedence. Each process on a machine needs its own `state_dir`.
+
+    `check_partitions` stops the application at a record of a joined topic that is not in the murmur2 partition of its
+    key. Turn it off only if all joined topics share another partitioner, and none is a repartition topic.
     """
 
     def __init__(
@@ -99,6 +102,7 @@ class App:
         dead_letter_topic: str | None = None,
         async_timeout: Duration = 5,
         async_concurrency: int = 64,
+        check_partitions: bool = True,
         config: Mapping[str, object] | None = None,
     ) -> None:
         if is_async(on_error) or not (callable(on_error) or on_error in (None, "fail", "skip")):
@@ -117,6 +121,8 @@ class App:
         self._on_error = on_error or ("skip" if dead_letter_topic else "fail")
         self._dead_letter_topic = dead_letter_topic
         self._graph = Graph(application_id, Coroutines(_seconds(async_timeout), async_concurrency))
+        if check_partitions:
+            self._graph.native.check_partitions()
         self._instance: _native.Instance | None = None
         self._is_starting = self._must_stop = self._is_finished = False
 
@@ -151,7 +157,7 @@ class App:
     ) -> Table[TextKey, V]:
         """Reads a topic as a table, in which a null value deletes the row. The store's default name is the topic.
 
-        `timestamp` does not apply to deletions, which keep the timestamp of their record.
+        With `timestamp`, a deletion gets the stream time. In a versioned table it is an error, as its time is unknown.
         """
         graph, options = self._graph, self._graph.store(store or topic)
         keys, values = self._formats(key, value, [topic])

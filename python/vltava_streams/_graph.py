@@ -31,6 +31,12 @@ def with_key(function: Callable[..., R | Awaitable[R]]) -> WithKey[R]:
 Function: TypeAlias = Callable[[V], R | Awaitable[R]] | WithKey[R] | Expr
 Binary: TypeAlias = Callable[[K, W], R | Awaitable[R]] | WithKey[R] | Expr
 
+
+def _items(result: Any) -> list[object]:
+    """A generator may change an item after yielding it."""
+    return result if type(result) is list else [isolate(item) for item in result]
+
+
 # For each kind of function: its parameters, and what an expression may read.
 _SIGNATURES: dict[str, tuple[dict[str, Expr], set[str]]] = {
     "value": ({"value": col()}, {"key", "col"}),
@@ -42,8 +48,10 @@ _SIGNATURES: dict[str, tuple[dict[str, Expr], set[str]]] = {
 _RESULT_PARTS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(["peek", "for-each"], lambda _: None),
     **dict.fromkeys(["filter", "branch"], bool),
-    **dict.fromkeys(["flat_map", "flat-map-values"], list),
+    **dict.fromkeys(["flat_map", "flat-map-values"], _items),
 }
+# These steps test, copy or encode a function's result at once, and keep no object of it.
+_DISCARDING_STEPS = {*_RESULT_PARTS, "table-filter", "aggregate"}
 
 
 class Materialized:
@@ -133,7 +141,8 @@ class Graph:
                 raise TypeError(f"{step} cannot use {min(wrong)}(); it has {'(), '.join(sorted(allowed))}()")
             return expr._node
         call, parameters = self._callable(step, function, kind)
-        return _native.Expr.call(call, [it._node for it in parameters.values()], self.coroutines.wait)
+        arguments, keeps_result = [it._node for it in parameters.values()], step not in _DISCARDING_STEPS
+        return _native.Expr.call(call, arguments, self.coroutines.wait, keeps_result)
 
     def starter(self, step: str, function: object, kind: str) -> Callable[[Any, Any, _native.Completion], None]:
         """Starts calls of an `async` function without waiting for them."""

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import copy
 import enum
+import gc
 import json
-import logging
 import operator
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Generic
 from uuid import UUID
 
@@ -36,6 +36,8 @@ MAX_TIME = 2**63 - 1
 _EPOCH = datetime.fromtimestamp(0, timezone(timedelta()))
 _MILLISECOND = timedelta(milliseconds=1)
 IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, time, timedelta})
+# What the native module needs to find out whether an object is shared.
+SHARING = IMMUTABLE, (type, enum.Enum), sys.getrefcount, gc.get_referents
 
 
 class Delete(enum.Enum):
@@ -94,16 +96,7 @@ def header_list(headers: Headers) -> list[tuple[str, bytes | None]]:
     return list(headers.items() if isinstance(headers, Mapping) else headers)
 
 
-@cache
-def _warn_of_null() -> None:
-    logging.getLogger("vltava_streams").warning(
-        "a record has the JSON text null, which functions get as None; a function that returns None writes a tombstone"
-    )
-
-
 def parse_exact(text: str) -> object:
-    if text == "null":
-        _warn_of_null()
     return json.loads(text, parse_float=Decimal)
 
 

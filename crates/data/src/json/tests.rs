@@ -125,8 +125,8 @@ fn amounts_are_rewritten_unchanged_and_printed_floats_are_not_rounded() {
         let single = (double / 1e7) as f32;
         let (_, mut losses) = Losses::of(|| {
             (
-                [java_float(double), serde_json::to_string(&double).unwrap()].map(|it| super::float::<f64>(&it)),
-                [java_float(single), serde_json::to_string(&single).unwrap()].map(|it| super::float::<f32>(&it)),
+                [java_float(double), serde_json::to_string(&double).unwrap()].map(|it| float::<f64>(&it)),
+                [java_float(single), serde_json::to_string(&single).unwrap()].map(|it| float::<f32>(&it)),
             )
         });
         assert_eq!(losses.next(), None, "{amount}");

@@ -49,6 +49,19 @@ struct StreamSource<K, V> {
     next: StreamPort<K, V>,
 }
 
+impl<K: Data, V: Data> StreamSource<K, V> {
+    #[inline(never)]
+    fn check_partition(&self, cx: &mut Context, key: &K, bytes: &[u8]) -> Flow {
+        let serde = &self.codecs.key;
+        cx.with_buffer(|cx, buffer| {
+            // Equal JSON keys can differ in spaces, escapes and order. Encoding other keys could register a schema.
+            let may_be_json = matches!(bytes.first(), Some(b'{' | b'[' | b'"'));
+            let encoded = if may_be_json { serde.encode(key, buffer).ok().flatten() } else { None };
+            cx.check_partition(serde.codec.partition_key(encoded.unwrap_or(bytes)))
+        })
+    }
+}
+
 impl<K: Data, V: Data> Source for StreamSource<K, V> {
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
@@ -60,9 +73,17 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
         })
     }
 
-    fn forward(&self, cx: &mut Context, _: &RecordRef<'_>) -> Flow {
+    fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
         cx.with_state(self.decoded, |cx, decoded| match decoded {
-            (Some(key), Some(value)) => self.next.send(cx, key, value),
+            (Some(key), Some(value)) => {
+                if cx.config.checks_partitions
+                    && !cx.config.hashed_inputs.is_empty()
+                    && let Some(bytes) = record.key
+                {
+                    self.check_partition(cx, key, bytes)?;
+                }
+                self.next.send(cx, key, value)
+            }
             _ => Ok(()),
         })
     }

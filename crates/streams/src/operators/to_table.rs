@@ -7,7 +7,7 @@ use super::source::Decoded;
 use super::stream::{ExtractFn, Partitioning};
 use crate::codec::{Codec, CodecError, Opt, SharedCodec};
 use crate::error::Flow;
-use crate::store::{Codecs, RowWriter, Rows};
+use crate::store::{Codecs, Layout, RowWriter, Rows};
 use crate::task::{Context, RecordRef};
 use crate::topology::{NodeId, Port, Source};
 use crate::{BoxError, Data, Materialized, Nullable, Stream, Table, Topology};
@@ -34,6 +34,7 @@ struct TableSource<K, V> {
     codecs: Codecs<K, V>,
     decoded: Decoded<K, V>,
     extract: Option<ExtractFn<K, V>>,
+    is_versioned: bool,
     writer: Arc<RowWriter<K, V>>,
 }
 
@@ -47,9 +48,15 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
                 if let (Some(extract), Some(key), Some(value)) = (&self.extract, key, value) {
                     return extract(key, value).map_err(CodecError::Invalid);
                 }
+            } else if self.extract.is_some() && self.is_versioned {
+                return Err(CodecError::invalid(
+                    "a tombstone has no value from which a versioned table can take its time; use the records' \
+                     timestamps, or read the topic as a stream and call `with_timestamps` and `to_table`",
+                ));
             }
         }
-        Ok(record.timestamp)
+        // The record's own timestamp is on another clock than the extracted ones, and could expire rows or close windows.
+        Ok(if self.extract.is_some() { cx.stream_time.max(0) } else { record.timestamp })
     }
 
     fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow {
@@ -59,7 +66,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
             cx.with_buffer(|cx, buffer| match self.writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => {
                     if !cx.config.hashed_inputs.is_empty() {
-                        cx.check_partition(self.codecs.key.codec.partition_key(key_bytes));
+                        cx.check_partition(self.codecs.key.codec.partition_key(key_bytes))?;
                     }
                     self.writer.replace(cx, key_bytes, key, record.value.and(value.as_ref()), record.value)
                 }
@@ -84,8 +91,8 @@ impl Topology {
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, None)
     }
 
-    /// Like [`table`](Topology::table), with the timestamps that `extract` returns. A tombstone keeps its own
-    /// timestamp. An error goes to the error handler.
+    /// Like [`table`](Topology::table), with the timestamps that `extract` returns. A tombstone gets the stream
+    /// time, and is an error in a versioned table. An error goes to the error handler.
     pub fn table_with_timestamps<K: Data, V: Data>(
         &self,
         topic: &str,
@@ -110,7 +117,8 @@ impl Topology {
     ) -> Table<K, V> {
         let node = self.add_node(kind, &[]);
         let (table, writer) = stored_table(self, node, options, stored);
-        let source = TableSource { codecs: read, decoded: self.slot(), extract, writer };
+        let is_versioned = options.key_value_layout().0 == Layout::Versioned;
+        let source = TableSource { codecs: read, decoded: self.slot(), extract, is_versioned, writer };
         self.add_source(node, self.external_topic(topic), Arc::new(source));
         table
     }

@@ -246,9 +246,15 @@ impl Tasks {
         let partition = |topic: TopicId| TopicPartition::new(plan.topics[topic.0].name.clone(), id.partition);
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
-        let hashed = subtopology.copartition_groups.iter().filter(|group| group.iter().any(is_internal)).flatten();
+        let hashed = subtopology
+            .copartition_groups
+            .iter()
+            .filter(|group| plan.checks_partitions || group.iter().any(is_internal))
+            .flatten()
+            .filter(|topic| !is_internal(topic));
         let options = TaskConfig {
             hashed_inputs: hashed.filter_map(|topic| Some((*topic, info(*topic)?.partitions))).collect(),
+            checks_partitions: plan.checks_partitions,
             cache_bytes: config.cache_bytes,
             max_idle_ms,
             error_handler: config.error_handler.clone(),

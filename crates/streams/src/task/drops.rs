@@ -6,8 +6,8 @@ use std::time::Duration;
 use observe::Seldom;
 
 use super::{Context, Route};
-use crate::Failure;
 use crate::error::Flow;
+use crate::{Failure, FailureKind};
 
 /// The limit for each task and each cause.
 const MAX_LINES_PER_MINUTE: u32 = 10;
@@ -40,12 +40,18 @@ impl Context {
         self.log_drop(&self.drop_logs.failed, &format_args!("{action}: {failure}"));
     }
 
-    /// Warns once if a table's row is not in the partition to which a repartition topic sends its key.
-    pub fn check_partition(&mut self, key: &[u8]) {
+    /// Fails, or warns once, if the record is not in the partition to which a repartition topic sends its key.
+    pub fn check_partition(&mut self, key: &[u8]) -> Flow {
         let is_misplaced = |(topic, partitions): &(_, i32)| {
             self.record.topic == Some(*topic) && Route::of_key(Some(key)).partition(*partitions) != Some(self.partition)
         };
-        let Some(index) = self.config.hashed_inputs.iter().position(is_misplaced) else { return };
+        let Some(index) = self.config.hashed_inputs.iter().position(is_misplaced) else { return Ok(()) };
+        if self.config.checks_partitions {
+            let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
+                (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
+                call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
+            return Err(self.fatal(FailureKind::Process, problem.into()));
+        }
         let (topic, _) = self.config.hashed_inputs.swap_remove(index);
         tracing::warn!(
             topic = &**self.topic_name(topic),
@@ -54,6 +60,7 @@ impl Context {
             "a row is not in the partition of its key, so joins after a repartition miss it; produce with murmur2 and \
              the same key bytes, or read the topic as a stream and call `repartition` and `to_table`"
         );
+        Ok(())
     }
 
     fn log_drop(&self, log: &Seldom, event: &dyn Display) {

@@ -77,8 +77,10 @@ pub(crate) struct TaskConfig {
     pub max_idle_ms: i64,
     pub error_handler: ErrorHandler,
     pub limits: Option<Arc<OutputLimits>>,
-    /// The inputs that are joined with a repartition topic, with their partition counts.
+    /// The inputs whose keys must have been partitioned by murmur2, with their partition counts.
     pub hashed_inputs: Vec<(TopicId, i32)>,
+    /// Whether a misplaced record of those inputs is an error. Otherwise only a table's row causes a warning.
+    pub checks_partitions: bool,
     pub host: Option<Arc<dyn Host>>,
 }
 

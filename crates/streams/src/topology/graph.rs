@@ -106,6 +106,7 @@ pub(super) struct Graph {
     pub codecs: Vec<PrepareFn>,
     pub problems: Vec<String>,
     pub is_frozen: bool,
+    pub checks_partitions: bool,
 }
 
 impl Graph {

@@ -42,6 +42,12 @@ impl Topology {
         Topology(Arc::new(Mutex::new(Graph { application_id: application_id.into(), ..Graph::default() })))
     }
 
+    /// Stops the application at a record of a joined topic that is not in the partition that Kafka's default
+    /// partitioner gives its key. Kafka Streams does not check this, and its joins miss such records.
+    pub fn check_partitions(&self) {
+        self.edit().checks_partitions = true;
+    }
+
     /// Returns the application id.
     pub fn application_id(&self) -> String {
         self.0.lock().application_id.clone()

@@ -24,6 +24,7 @@ pub(crate) struct Plan {
     pub globals: Vec<Arc<Subtopology>>,
     pub slots: usize,
     pub clocks: usize,
+    pub checks_partitions: bool,
     codecs: Vec<PrepareFn>,
 }
 
@@ -50,7 +51,16 @@ impl Plan {
             list.push(Arc::new(Subtopology::new(graph, &nodes)));
         }
         let (topics, stores, codecs) = (graph.topics.clone(), graph.stores.clone(), graph.codecs.clone());
-        Plan { topics, stores, subtopologies, globals, slots: graph.slots, clocks: graph.clocks.len(), codecs }
+        Plan {
+            topics,
+            stores,
+            subtopologies,
+            globals,
+            slots: graph.slots,
+            clocks: graph.clocks.len(),
+            checks_partitions: graph.checks_partitions,
+            codecs,
+        }
     }
 
     /// Returns the work that the codecs need done before any task processes a record.
