@@ -83,12 +83,30 @@ def test_row_in_the_wrong_partition_is_reported(new_app, kafka_broker, caplog):
     kafka_broker.create_topic("rows", 2)
     for partition in (0, 1, 0, 1):
         kafka_broker.produce("rows", "1", "a", partition=partition)
-    app = new_app()
+    app = new_app(check_partitions=False)
     app.stream("in").repartition("moved").join(app.table("rows"), vs.right())
     with app:
         while app.metrics().processed < 10:
             time.sleep(0.01)
     assert caplog.text.count("a row is not in the partition of its key") == 1
+
+
+@pytest.mark.parametrize("misplaced", ["events", "rows"])
+def test_misplaced_record_stops_a_join_until_it_is_repartitioned(new_app, kafka_broker, misplaced):
+    for topic in ("events", "rows"):
+        kafka_broker.create_topic(topic, 2)
+        for partition in (0, 1):
+            kafka_broker.produce(topic, "1", "a", partition=partition if topic == misplaced else None)
+    app = new_app(on_error="skip")
+    app.stream("events").join(app.table("rows"), vs.right())
+    with pytest.raises(vs.StreamsError, match="not in the partition of its key") as raised:
+        app.run(60)
+    assert vs.position(raised.value).topic == misplaced
+    app = vs.App("moved", config=app.config)
+    left, right = (app.stream(it).repartition(it) if it == misplaced else app.stream(it) for it in ("events", "rows"))
+    left.join(right, vs.right(), window=vs.join_window(3600, grace=3600), name="pairs").to("out")
+    with app:
+        assert len(kafka_broker.consume("out", 4)) == 4
 
 
 def test_start_reports_a_missing_topic(new_app):

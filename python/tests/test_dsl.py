@@ -129,7 +129,7 @@ def test_long_numbers_and_null_keep_their_meaning():
     app, numbers = App("app"), b"[0.12345678901234567890123,123456789012345678901234567890,1E+999]"
     stream = app.stream("in")
     stream.to("out")
-    stream.map_values(lambda value: value).to_table("rows").to("rows")
+    stream.non_null_values().map_values(lambda value: value).to_table("rows").to("rows")
     driver = TestDriver(app)
     for data in (numbers, b"null", None):
         driver.send_raw("in", b"a", data)
@@ -137,11 +137,47 @@ def test_long_numbers_and_null_keep_their_meaning():
     assert driver.read_raw("rows")[0].value == numbers
 
 
+async def same(value):
+    return value
+
+
+@pytest.mark.parametrize("build", [
+    lambda app: app.stream("in").map_values(lambda value: value),
+    lambda app: app.stream("in").map_values(same),
+    lambda app: app.stream("in").process(lambda record, context: context.forward(record.key, record.value)),
+    lambda app: app.table("in").map_values(lambda value: value),
+])
+def test_json_null_does_not_become_a_tombstone(build):
+    build(app := App("app")).to("out")
+    with pytest.raises(ValueError, match="JSON text null"):
+        TestDriver(app).send_raw("in", b"a", b"null")
+
+
+def test_tombstone_does_not_mix_its_timestamp_with_extracted_ones():
+    app = App("app")
+    app.table("in", vs.Materialized("rows", expire_after=60), timestamp=col())
+    app.table("history", vs.Materialized("versions", versioned=60), timestamp=col())
+    driver = TestDriver(app, wall_clock=10**12)
+    for key, value in [("a", 1), ("b", 2), ("b", None), (None, 2), ("c", 3)]:
+        driver.send("in", key, value)
+    assert dict(driver.store("rows").items()) == {"a": 1, "c": 3}
+    with pytest.raises(vs.StreamsError, match="versioned table"):
+        driver.send("history", "a", None)
+
+
+def test_negative_window_does_not_replace_the_first_one():
+    app = App("app")
+    store = app.window_store("windows", 1)
+    app.stream("in").process(lambda _, context: context.store(store).put("a", -1000, 1), store=store)
+    with pytest.raises(ValueError, match="negative time"):
+        TestDriver(app).send("in", "a", 1)
+
+
 def test_sum_accepts_long_fractions_among_floats():
     app = App("app")
     app.stream("in").group_by_key().agg("rows", value=agg.sum())
     driver, long = TestDriver(app), Decimal("0.5" + "0" * 40 + "1")
-    for value, total in [(long, long), (0.25, 0.75)]:
+    for value, total in [(long, long), (0.25, Decimal("0.75" + "0" * 39 + "1"))]:
         driver.send("in", "a", value)
         assert driver.store("rows")["a"] == {"value": total}
 

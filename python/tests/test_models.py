@@ -7,13 +7,13 @@ import os
 import random
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Any, Literal, TypedDict
 from uuid import UUID
 
 import msgspec
 import pydantic
 import pytest
-from vltava_streams import App, col
+from vltava_streams import App, Partial, agg, col
 from vltava_streams._models import serde_for
 from vltava_streams.testing import TestDriver
 
@@ -101,15 +101,46 @@ def test_value_that_would_change_is_rejected(model, hint, value):
 
 
 @each_kind
-def test_input_is_not_rounded_or_dropped_silently(model, caplog):
-    for hint, text in [(float, 2**53 + 1), (float, "0." + "123" * 8), (datetime, '"2026-01-01T00:00:00.000000001Z"')]:
+def test_input_is_not_rounded_or_dropped_silently(model):
+    numbers = [(float, it) for it in (2**53 + 1, "0." + "123" * 8, "800469999207935.62")]
+    for hint, text in [*numbers, (datetime, '"2026-01-01T00:00:00.000000001Z"')]:
         with pytest.raises(ValueError, match="Model.it"):
             serde_for(model(list[hint])).decode(f'{{"it": [{text}]}}'.encode())
-    serde, wider = serde_for(model(int)), b'{"it": 1, "tenant": "a"}'
-    assert [serde.decode(data).it for data in [b'{"it": 1}', wider, wider]] == [1, 1, 1]
-    assert caplog.text.count("Model.tenant") == 1
-    with pytest.raises(ValueError, match="merges keys"):
-        serde.bind("topic", True).decode(wider)
+    cls, wider = model(list[model(int)]), b'{"it": [{"it": 1}, {"it": 2, "tenant": "a"}]}'
+    for serde in [serde_for(cls), serde_for(cls | None)] * 2:
+        with pytest.raises(ValueError, match="tenant would be dropped"):
+            serde.decode(wider)
+    assert serde_for(Partial(cls)).decode(wider).it[1].it == 2
+    with pytest.raises(TypeError, match="merges keys"):
+        serde_for(Partial(cls)).bind("topic", True)
+    with pytest.raises(ValueError, match="tombstone"):
+        serde_for(cls | None).decode(b"null")
+
+
+def test_member_that_is_read_but_not_written_is_accepted():
+    class Aliased(pydantic.BaseModel):
+        count: int = pydantic.Field(0, validation_alias="n")
+
+    class Sparse(msgspec.Struct, omit_defaults=True):
+        count: int = msgspec.field(default=0, name="n")
+
+    for serde in [serde_for(Aliased), serde_for(Sparse)] * 2:
+        assert serde.decode(b'{"n": 0}').count == 0
+        with pytest.raises(ValueError, match="m would be dropped"):
+            serde.decode(b'{"m": 0}')
+
+
+def test_typed_dict_stores_the_decimals_of_a_partial_model():
+    class Totals(TypedDict):
+        total: Decimal
+
+    app = App("app")
+    prices = app.stream("in", value=Partial(KINDS["dataclass"](Decimal)))
+    prices.group_by_key().agg("totals", value=Totals, total=agg.sum("it"))
+    driver = TestDriver(app)
+    for _ in range(3):
+        driver.send_raw("in", b"a", b'{"it": 0.1, "other": 1}')
+    assert driver.store("totals")["a"] == {"total": Decimal("0.3")}
 
 
 def test_state_outside_the_fields_is_rejected():
@@ -133,6 +164,7 @@ def test_masked_secret_is_rejected():
 def test_decimal_keeps_all_digits_of_a_json_number(model):
     number = "12345678901234567890.123456789"
     assert serde_for(model(Decimal)).decode(f'{{"it": {number}}}'.encode()).it == Decimal(number)
+    assert serde_for(pydantic.RootModel[Decimal]).decode(number.encode()).root == Decimal(number)
 
 
 @pytest.mark.parametrize("hint, text", [

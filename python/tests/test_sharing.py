@@ -33,6 +33,7 @@ def totals(table):
 
 
 TOPOLOGIES = {
+    "flat": lambda app, box: app.stream("in").flat_map_values(lambda it: [box(it)]).peek(lambda _: box(0)),
     "table": lambda app, box: app.stream("in").map_values(box).to_table("rows", value=Box),
     "async": lambda app, box: app.stream("in").map_values(box).filter(later),
     "reduce": lambda app, box: app.stream("in").map_values(box).group_by_key(value=Box).reduce("rows", vs.acc()),
@@ -72,6 +73,15 @@ def test_reused_object_gives_the_results_of_new_ones(build, cache_bytes):
     assert expected and results(lambda it: Box([it]), True) == expected
     assert results(refill, False) == expected
     assert results(lambda it: Box(refill(it).items), False) == expected
+
+
+def test_new_object_is_not_copied(monkeypatch):
+    monkeypatch.setattr(Box, "__deepcopy__", lambda *_: pytest.fail("copied"), raising=False)
+    app = App("app")
+    app.stream("in").map_values(lambda it: Box([it])).to("out")
+    driver = TestDriver(app)
+    driver.send("in", "a", 1)
+    assert driver.read("out")[0].value == {"items": [1]}
 
 
 def test_generator_of_an_async_function_may_reuse_its_item():

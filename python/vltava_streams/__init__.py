@@ -14,6 +14,7 @@ from ._errors import Position, SerdeUnavailableError, StoreUnavailableError, Str
 from ._expr import Expr, acc, col, fields, key, left, lit, right, when
 from ._graph import Materialized, with_key
 from ._grouped import Cogroup, GroupedStream, GroupedTable, WindowedStream
+from ._models import Partial
 from ._native import Timer
 from ._processor import Context, Processor
 from ._query import Store
@@ -28,8 +29,8 @@ from ._windows import JoinWindows, Windows, hopping, join_window, session, slidi
 __all__ = [
     "DELETE", "App", "Avro", "BrokerRecord", "Cogroup", "Context", "Delete", "ErrorAction", "Expr", "GlobalTable",
     "GroupedStream", "GroupedTable", "JoinWindows", "Json", "JsonSchema", "KafkaBroker", "KeyLocation", "KeyValueStore",
-    "Materialized", "Metrics", "Pickle", "Position", "Processor", "Protobuf", "Record", "SchemaRegistry", "Serde",
-    "SerdeUnavailableError", "SessionState", "SessionStore", "SessionWindowed", "State", "Store",
+    "Materialized", "Metrics", "Partial", "Pickle", "Position", "Processor", "Protobuf", "Record", "SchemaRegistry",
+    "Serde", "SerdeUnavailableError", "SessionState", "SessionStore", "SessionWindowed", "State", "Store",
     "StoreUnavailableError", "Stream", "StreamsError", "Table", "TaskMetrics", "TimeWindowed", "Timer", "TopologyError",
     "WindowState", "WindowStore", "Windowed", "WindowedStream", "Windows", "acc", "agg", "col", "fields", "hopping",
     "join_window", "key", "left", "lit", "position", "right", "session", "sliding", "tumbling", "unlimited", "when",

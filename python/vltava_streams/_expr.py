@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import operator
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import is_dataclass
 from typing import Any, NoReturn
@@ -17,11 +18,15 @@ def _is_model(value: object) -> bool:
 
 
 def _item(value: Any, index: Any) -> Any:
+    if isinstance(value, defaultdict) and value.default_factory and index not in value:
+        return value.default_factory()
     is_attribute = isinstance(index, str) and not isinstance(value, int | float) and _is_model(value)
     return getattr(value, index) if is_attribute else value[index]
 
 
 def _get(value: Any, index: Any, default: Any) -> Any:
+    if isinstance(value, dict):
+        return value.get(index, default)
     try:
         return default if value is None else _item(value, index)
     except (LookupError, AttributeError):

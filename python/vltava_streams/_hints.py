@@ -17,12 +17,16 @@ from enum import Enum
 from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 from uuid import UUID
 
+from . import _native
+
 SchemaType = Literal["JSON", "AVRO", "PROTOBUF"]
 Function = Callable[[Any], Any]
 
+# The JSON of a Protobuf record names its message in this member.
+TYPE_MEMBER = "@type"
+
 _MISMATCH = (TypeError, ValueError, ArithmeticError)
 _FRACTION = re.compile(r"[.,](\d+)")
-_FLOAT_DIGITS = 17
 
 
 class Converter(NamedTuple):
@@ -36,7 +40,8 @@ class Converter(NamedTuple):
 class Converters:
     """Builds the converters of one format. `other` returns those of the classes that a library converts."""
 
-    def __init__(self, format: SchemaType, other: Callable[[Any], Converter | None]) -> None:
+    def __init__(self, format: SchemaType, other: Callable[[Any], Converter | None], is_partial: bool) -> None:
+        self._is_partial = is_partial
         self._other = other
         self._format = format
         self._classes: dict[object, Converter] = {
@@ -76,7 +81,7 @@ class Converters:
         if issubclass(cls, Enum):
             return Converter(lambda value: cls(with_floats(value)), lambda member: _expect(member, cls).value)
         if typing.is_typeddict(cls):
-            return self.of(dict)
+            return self._typed_dict(cls)
         if cls in (dict, abc.Mapping):
             key, item = arguments or (str, Any)
             return _mapping(_text(int, _integer_key, str) if key is int else self.of(key), self.of(item))
@@ -86,9 +91,21 @@ class Converters:
             return _collection(list if cls is abc.Sequence else cls, self.of(arguments[0] if arguments else Any))
         return None
 
+    def _typed_dict(self, cls: type) -> Converter:
+        hints, other = field_hints(cls), self.of(Any)
+        members: dict[str, Converter] = {}
+        self._classes[cls] = Converter(
+            lambda value: {name: members.get(name, other).load(it) for name, it in _expect(value, dict).items()},
+            lambda value: {name: members.get(name, other).dump(it) for name, it in _expect(value, dict).items()},
+            frozenset(hints),
+        )
+        members.update((name, self.of(hint)) for name, hint in hints.items())
+        return self._classes[cls]
+
     def _dataclass(self, cls: Any) -> Converter:
         def load(members: Any) -> Any:
-            _expect(members, dict)
+            if not known.issuperset(_expect(members, dict)) and not self._is_partial:
+                raise dropped(f"{cls.__name__}.{min(members.keys() - known)}")
             values: dict[str, Any] = dict.fromkeys(nullable)
             for name, converter in converters:
                 if name in members:
@@ -114,6 +131,7 @@ class Converters:
         # The class may contain itself.
         self._classes[cls] = Converter(load, dump, frozenset(field.name for field in fields))
         converters = [(field.name, self.of(hints[field.name])) for field in fields]
+        known = self._classes[cls].fields | ({TYPE_MEMBER} if self._format == "PROTOBUF" else set())
         without_init = [field.name for field in fields if not field.init]
         required = [it.name for it in fields if it.init and it.default is it.default_factory is dataclasses.MISSING]
         nullable = [name for name in required if _is_optional(hints[name])]
@@ -133,6 +151,10 @@ class Converters:
         return json.dumps(number)
 
 
+def dropped(path: str) -> ValueError:
+    return ValueError(f"the member {path} would be dropped; add the field, or read values with Partial(model)")
+
+
 def field_hints(cls: type) -> dict[str, Any]:
     try:
         return typing.get_type_hints(cls, localns={cls.__name__: cls})
@@ -143,9 +165,7 @@ def field_hints(cls: type) -> dict[str, Any]:
 def exact_float(number: Decimal | int) -> float:
     """The float that prints as this number."""
     result = float(number)
-    if result == number:
-        return result
-    if isinstance(number, Decimal) and number in (Decimal(repr(result)), Decimal(f"{result:.{_FLOAT_DIGITS}g}")):
+    if result == number if isinstance(number, int) else _native.fits_float(str(number)):
         return result
     raise ValueError(f"a float cannot hold {number}; use Decimal")
 
@@ -220,7 +240,7 @@ def _union(hint: object, branches: list[Converter]) -> Converter:
     def load(value: Any) -> Any:
         if not isinstance(value, dict):
             return first(loads, value)
-        # A class ignores unknown members, so the one with the most similar fields comes first.
+        # A class may ignore unknown members, so the one with the most similar fields comes first.
         similar = sorted(branches, key=lambda it: (len(value.keys() - it.fields), len(it.fields)))
         return first([it.load for it in similar], value)
 

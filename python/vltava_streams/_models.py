@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import logging
 import re
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, reduce
+from operator import getitem
 from typing import Any, NoReturn, get_args, get_origin, is_typeddict
 
-from ._hints import Converter, Converters, SchemaType, exact_float, field_hints, with_floats
-from ._serde import Serde
+from . import _native
+from ._hints import TYPE_MEMBER, Converter, Converters, SchemaType, dropped, exact_float, field_hints, with_floats
+from ._serde import Format, Serde
+from ._values import V, parse_exact
+
+_Steps = tuple[str | int, ...]
 
 _MAX_CACHED_TYPES = 1024
-_MAX_MEMBER_COUNTS = 256
-_MAX_WARNINGS = 16
+_MAX_READ_MEMBERS = 1024
+_PROBE = "vltava-streams-probe"
 # Matches every number that a float may be unable to hold.
 _LONG_NUMBER = re.compile(rb"[:,\[]\s*-?(?=[\d.]{16}|[\d.]+[eE])(\d+(?:\.\d+)?(?:[eE][-+]?\d{1,9})?)")
 _NANOSECONDS = re.compile(rb":\d\d[.,]\d{6}0*[1-9]")
@@ -36,20 +40,26 @@ _parse = json.JSONDecoder(parse_float=Decimal, parse_constant=_reject_constant).
 _print = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
+class Partial(Serde[V]):
+    """Reads values into a model that has only some of their members, and drops the others."""
+
+    def __init__(self, model: type[V]) -> None:
+        self.model = model
+
+    def _format(self) -> Format:
+        return serde_for(self)._format()
+
+
 class _Model(Serde[Any]):
-    def __init__(self, hint: Any, load: Callable[[bytes], Any], dump: Callable[[Any], bytes]) -> None:
-        self.hint, self.load, self.dump = hint, load, dump
-        self._is_key = False
-        # Only the first value with each number of members is searched for members that the model drops.
-        self._member_counts: set[int] = set()
-        self._warned: set[str] = set()
+    def __init__(self, hint: Any, load: Callable[[bytes], Any], dump: Callable[[Any], bytes], is_partial: bool) -> None:
+        self.hint, self.load, self.dump, self.is_partial = hint, load, dump, is_partial
 
     def bind(self, topic: str, is_key: bool) -> Serde[Any]:
         if is_key and _contains(self.hint, (dict, Mapping, set, frozenset, Any, object), set()):
             raise TypeError("equal keys could differ in the order of a dict or a set; use a tuple or a nested model")
-        bound = _Model(self.hint, self.load, self.dump)
-        bound._is_key = is_key
-        return bound
+        if is_key and self.is_partial:
+            raise TypeError("dropping members merges keys; use a model with all of them instead of Partial")
+        return self
 
     def encode(self, value: Any) -> bytes:
         data = self.dump(value)
@@ -62,30 +72,52 @@ class _Model(Serde[Any]):
         return data
 
     def decode(self, data: bytes) -> Any:
-        value, members = self.load(data), data.count(b":")
-        is_new = members not in self._member_counts and len(self._member_counts) < _MAX_MEMBER_COUNTS
-        if is_new:
-            self._member_counts.add(members)
-        if is_new or self._is_key or _NANOSECONDS.search(data) or _exceeds_float(data):
-            self._check_input(data, value)
+        if (value := self.load(data)) is None:
+            raise ValueError("the JSON text null would become a tombstone; read it with Json()")
         return value
 
-    def _check_input(self, data: bytes, value: Any) -> None:
+
+class _LibraryModel(_Model):
+    """pydantic and msgspec drop and round input without an error, so each input is compared with its output."""
+
+    def __init__(self, hint: Any, format: SchemaType, is_partial: bool) -> None:
+        is_struct = hasattr(get_origin(hint) or hint, "__struct_fields__")
+        super().__init__(hint, *(_msgspec_functions if is_struct else _pydantic_functions)(hint), is_partial)
+        # The paths of members that the model reads but does not write, such as aliases and omitted defaults.
+        self._read_members = {f".{TYPE_MEMBER}"} if format == "PROTOBUF" else set()
+
+    def decode(self, data: bytes) -> Any:
+        value = self.load(data)
         try:
-            if (dumped := self.dump(value)) == data:
-                return
-            read, written = _parse(data.decode()), _parse(dumped.decode())
+            dumped = self.dump(value)
         except (TypeError, ValueError):
             # A model may be read although it cannot be written.
-            return
-        for path, is_rounded in _losses(read, written, type(value).__name__):
+            dumped = b"{}"
+        if dumped != data:
+            missing = _native.missing_members(data, dumped)
+            if missing is None or not (self.is_partial or self._read_members.issuperset(missing)):
+                self._check_input(data, dumped, type(value).__name__)
+        return value
+
+    def _check_input(self, data: bytes, dumped: bytes, model: str) -> None:
+        for steps, is_rounded in _losses(parse_exact(data.decode()), parse_exact(dumped.decode()), ()):
+            path = "".join(f".{step}" for step in steps if isinstance(step, str))
             if is_rounded:
-                raise ValueError(f"{path} would be rounded; declare it as Decimal, int or str")
-            if self._is_key:
-                raise ValueError(f"the key's member {path} would be dropped, which merges keys; add the field")
-            if path not in self._warned and len(self._warned) < _MAX_WARNINGS:
-                self._warned.add(path)
-                logging.getLogger(__package__).warning("the model drops the input's member %r; add the field", path)
+                raise ValueError(f"{model}{path} would be rounded; declare it as Decimal, int or str")
+            if not self.is_partial and path not in self._read_members:
+                if not self._reads(data, steps):
+                    raise dropped(model + path)
+                if len(self._read_members) < _MAX_READ_MEMBERS:
+                    self._read_members.add(path)
+
+    def _reads(self, data: bytes, steps: _Steps) -> bool:
+        """A model that reads a member either rejects or keeps another value in its place."""
+        changed = json.loads(data)
+        reduce(getitem, steps[:-1], changed)[steps[-1]] = [_PROBE]
+        try:
+            return _PROBE in repr(self.load(json.dumps(changed).encode()))
+        except Exception:  # noqa: BLE001
+            return True
 
 
 def _exceeds_float(data: bytes) -> bool:
@@ -97,18 +129,19 @@ def _exceeds_float(data: bytes) -> bool:
     return False
 
 
-def _losses(read: Any, written: Any, path: str) -> Iterator[tuple[str, bool]]:
-    """The members of the input that a model has dropped or, with `True`, rounded."""
-    if isinstance(read, dict) and isinstance(written, dict):
+def _losses(read: Any, written: Any, path: _Steps) -> Iterator[tuple[_Steps, bool]]:
+    """The members of the input that the output lacks or, with `True`, has rounded. `...` is a missing output."""
+    if isinstance(read, dict):
         for name, item in read.items():
-            if name in written:
-                yield from _losses(item, written[name], f"{path}.{name}")
-            elif name != "@type":
-                yield f"{path}.{name}", False
-    elif isinstance(read, list) and isinstance(written, list):
-        for item, written_item in zip(read, written, strict=False):
-            yield from _losses(item, written_item, path)
-    elif read != written:
+            kept = written.get(name, ...) if isinstance(written, dict) else ...
+            if kept is ...:
+                yield (*path, name), False
+            yield from _losses(item, kept, (*path, name))
+    elif isinstance(read, list):
+        for index, item in enumerate(read):
+            kept = written[index] if isinstance(written, list) and index < len(written) else ...
+            yield from _losses(item, kept, (*path, index))
+    elif written is not ... and read != written:
         is_float = isinstance(written, Decimal | None) and _exceeds_float(f":{read}".encode())
         if is_float or (_NANOSECONDS.search(str(read).encode()) and not _NANOSECONDS.search(str(written).encode())):
             yield path, True
@@ -116,20 +149,21 @@ def _losses(read: Any, written: Any, path: str) -> Iterator[tuple[str, bool]]:
 
 def serde_for(cls: Any, format: SchemaType = "JSON") -> Serde[Any]:
     """The serde of a model, or of a hint such as `list[Order]`. Raises `TypeError` for a type without a JSON form."""
+    cls, is_partial = (cls.model, True) if isinstance(cls, Partial) else (cls, False)
 
     def nested(hint: Any) -> Converter | None:
-        if (model := _library_model(hint, format)) is None:
+        if (model := _library_model(hint, format, is_partial)) is None:
             return None
         return Converter(
-            lambda value: model.load(_print(with_floats(value)).encode()),
+            lambda value: model.decode(_print(with_floats(value)).encode()),
             lambda value: json.loads(model.dump(value)),
             frozenset(_field_names(hint) or ()),
         )
 
-    if model := _library_model(cls, format):
+    if model := _library_model(cls, format, is_partial):
         return model
-    load, dump, _ = Converters(format, nested).of(cls)
-    return _Model(cls, lambda data: load(_parse(data.decode())), lambda value: _print(dump(value)).encode())
+    load, dump, _ = Converters(format, nested, is_partial).of(cls)
+    return _Model(cls, lambda data: load(_parse(data.decode())), lambda value: _print(dump(value)).encode(), is_partial)
 
 
 _cached_serde: Callable[[type], Serde[Any]] = lru_cache(_MAX_CACHED_TYPES)(serde_for)
@@ -142,32 +176,34 @@ def to_plain(value: object) -> object:
     return json.loads(_cached_serde(type(value)).encode(value))
 
 
-def _library_model(hint: Any, format: SchemaType) -> _Model | None:
+def _library_model(hint: Any, format: SchemaType, is_partial: bool) -> _Model | None:
     cls = get_origin(hint) or hint
     is_struct = hasattr(cls, "__struct_fields__")
     if not isinstance(cls, type) or not (is_struct or hasattr(cls, "__pydantic_validator__")):
         return None
     if format != "JSON" and _contains(hint, (bytes, bytearray, memoryview), set()):
         raise TypeError(f"{cls.__name__} encodes bytes differently from {format.title()}; use a dataclass")
-    if not is_struct:
-        return _pydantic_model(hint)
+    return _LibraryModel(hint, format, is_partial)
+
+
+def _msgspec_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[Any], bytes]]:
     import msgspec
 
-    return _Model(hint, msgspec.json.Decoder(hint).decode, msgspec.json.Encoder().encode)
+    return msgspec.json.Decoder(hint).decode, msgspec.json.Encoder().encode
 
 
-def _pydantic_model(hint: Any) -> _Model:
+def _pydantic_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[Any], bytes]]:
     import pydantic
 
     adapter = pydantic.TypeAdapter(hint)
 
     def load(data: bytes) -> Any:
         # pydantic's parser reads every fraction as a float, even for a Decimal.
-        if _LONG_NUMBER.search(data) and (exact := json.loads(data, parse_float=_number)) != json.loads(data):
+        if _LONG_NUMBER.search(b":" + data) and (exact := json.loads(data, parse_float=_number)) != json.loads(data):
             return adapter.validate_python(exact, strict=False)
         return adapter.validate_json(data)
 
-    return _Model(hint, load, lambda value: adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False))
+    return load, lambda value: adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False)
 
 
 def _number(text: str) -> float | Decimal:

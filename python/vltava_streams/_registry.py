@@ -10,7 +10,7 @@ from typing import ClassVar, Literal
 from . import _native
 from ._broker import properties
 from ._hints import SchemaType
-from ._models import serde_for
+from ._models import Partial, serde_for
 from ._serde import JSON, Format, Serde
 from ._values import V
 
@@ -42,7 +42,7 @@ class _Registered(Serde[V]):
         registry: SchemaRegistry | str,
         schema: str | Mapping[str, object] | None = None,
         *,
-        model: type[V] | None = None,
+        model: type[V] | Partial[V] | None = None,
         message: str | None = None,
         subject_strategy: Literal["topic", "record", "topic_record"] = "topic",
         auto_register: bool = True,

@@ -147,6 +147,12 @@ class State(MutableMapping[K, V]):
         return value
 
 
+def _window_time(time: int) -> int:
+    if time < 0:
+        raise ValueError(f"a window cannot have the negative time {time}; start it at 0 or later")
+    return time
+
+
 class _TimedState(Generic[K, V]):
     def __init__(self, changes: Changes) -> None:
         self._changes = changes
@@ -172,7 +178,7 @@ class WindowState(_TimedState[K, V]):
         return next((value for _, value in self.fetch(key, start, start)), None)
 
     def put(self, key: K, start: Timestamp, value: V | None) -> None:
-        start = max(to_timestamp(start), 0)
+        start = _window_time(to_timestamp(start))
         self._changes.assign(key, start, start + self._changes.store._span, value)
 
     def delete(self, key: K, start: Timestamp) -> None:
@@ -183,7 +189,7 @@ class SessionState(_TimedState[K, V]):
     """The task's partition of a session store."""
 
     def put(self, session: Windowed[K], value: V | None) -> None:
-        self._changes.assign(session.key, max(session.start, 0), max(session.end, 0), value)
+        self._changes.assign(session.key, _window_time(session.start), _window_time(session.end), value)
 
     def delete(self, session: Windowed[K]) -> None:
         self.put(session, None)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from . import _native
 from ._expr import Expr, _operation, col, lit, when
 
 __all__ = ["Aggregation", "collect", "count", "first", "last", "max", "mean", "min", "sum"]
@@ -20,8 +21,11 @@ _EXACT = decimal.Context(prec=1000, traps=[decimal.Inexact, decimal.InvalidOpera
 
 
 def _total(a: Any, b: Any, sign: int) -> Any:
-    """JSON numbers can be a mix of floats and decimals, which Python does not add. Decimals alone never round."""
+    """JSON numbers can be a mix of floats and decimals, which Python does not add. A decimal keeps its digits."""
     if {type(a), type(b)} == {float, decimal.Decimal}:
+        if not (_native.fits_float(str(a)) and _native.fits_float(str(b))):
+            exact = _total(decimal.Decimal(str(a)), decimal.Decimal(str(b)), sign)
+            return float(exact) if decimal.Decimal(str(float(exact))) == exact else exact
         a, b = float(a), float(b)
     with decimal.localcontext(_EXACT):
         return a + b if sign > 0 else a - b
