@@ -108,18 +108,28 @@ def hidden_key(it: Pipeline) -> None:
     expect(it.copy() == [{"my_row_id": 1, "id": 5}], str(it.copy()))
 
 
+def alter_in_snapshot(it: Pipeline, sql: str) -> None:
+    key = "snapshot.select.statement.overrides"
+    it.sql("INSERT INTO t VALUES (1, 1, ''), (2, 2, ''); CREATE TABLE a (id int PRIMARY KEY); INSERT INTO a VALUES (1)")
+    with Session(it.server.port, it.name) as tool:
+        tool("DO GET_LOCK('alter', 600)")
+        it.start({"table.exclude.list": ".*ghost,.*old", key: f"{it.name}.a",
+                  f"{key}.{it.name}.a": f"SELECT * FROM {it.name}.a WHERE GET_LOCK('alter', 600)"})
+        wait_for("the snapshot", lambda: "User lock" in str(tool("SHOW PROCESSLIST")))
+        tool(sql)
+    it.check_copy()
+
+
 def swapped(it: Pipeline) -> None:
     """An online schema change replaces a table before the snapshot reaches it, and no row is lost."""
-    key = "snapshot.select.statement.overrides"
-    it.sql(f"""{TABLE}; INSERT INTO t VALUES (1, 1, ''), (2, 2, ''); CREATE TABLE ghost LIKE t;
-               CREATE TABLE a (id int PRIMARY KEY); INSERT INTO a VALUES (1)""")
-    with Session(it.server.port, it.name) as tool:
-        tool("DO GET_LOCK('swap', 0); INSERT INTO ghost SELECT * FROM t WHERE id = 1")
-        it.start({"table.exclude.list": ".*ghost,.*old", key: "swapped.a",
-                  f"{key}.swapped.a": "SELECT * FROM swapped.a WHERE GET_LOCK('swap', 600)"})
-        wait_for("the snapshot", lambda: "User lock" in str(tool("SHOW PROCESSLIST")))
-        tool("INSERT INTO ghost SELECT * FROM t WHERE id = 2; RENAME TABLE t TO old, ghost TO t")
-    it.check_copy()
+    it.sql(f"{TABLE}; CREATE TABLE ghost LIKE t")
+    alter_in_snapshot(it, "INSERT INTO ghost SELECT * FROM t; RENAME TABLE t TO old, ghost TO t")
+
+
+def rebuilt(it: Pipeline) -> None:
+    """A partition is rebuilt before the snapshot reaches it, and no row is lost."""
+    it.sql(f"{TABLE} PARTITION BY HASH (id) PARTITIONS 2")
+    alter_in_snapshot(it, "ALTER TABLE t REBUILD PARTITION p1")
 
 
 def savepoint_names(it: Pipeline) -> None:
@@ -185,4 +195,5 @@ def repeats(it: Pipeline) -> None:
     expect(ids == list(range(1, 61)), str(ids))
 
 
-SCENARIOS: list[Callable[[Pipeline], None]] = [odd_tables, hidden_key, savepoint_names, temporary, inexact, repeats]
+SCENARIOS: list[Callable[[Pipeline], None]] = [
+    odd_tables, hidden_key, rebuilt, savepoint_names, temporary, inexact, repeats]

@@ -8,6 +8,7 @@
 //!
 //! With `binlog_row_metadata=FULL`, the binlog describes each table where it changes it. So there is no schema history.
 
+mod altered;
 mod backfill;
 mod binlog;
 mod capture;
@@ -21,7 +22,6 @@ mod gtid;
 mod input;
 mod json;
 mod offset;
-mod renames;
 mod rows;
 mod schema_changes;
 mod select;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use connect_api::{Config, Error, Result};
 use serde_json::json;
 
+use super::altered::Altered;
 use super::capture::Capture;
 use super::catalog::Name;
 use super::charset::Charset;
 use super::offset::Cursor;
-use super::renames::Renames;
 use super::select::{Order, Select};
 use super::view::View;
 use super::wire::Wire;
@@ -31,13 +31,13 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
     capture.host.set_detail("phase", "snapshot".into());
     view.wire.timeout = READ_TIMEOUT;
     view.wire.query("SAVEPOINT unlocked").await?;
-    let mut renames = Renames::since(&view, &capture.server);
+    let mut altered = Altered::since(&view, &capture.server);
     let may_repeat = is_resumed || view.may_be_ahead;
     for (index, name) in view.tables.iter().enumerate() {
         let (id, cursor) = (name.to_string(), capture.offset.snapshot.clone().unwrap_or_default());
         if (&id, false) >= (&cursor.table, cursor.is_complete) && capture.settings.selection.snapshots(&id)? {
             let outcome =
-                read(capture, &mut view.wire, &mut renames, name, cursor, view.tables.len() - index, may_repeat).await;
+                read(capture, &mut view.wire, &mut altered, name, cursor, view.tables.len() - index, may_repeat).await;
             outcome.map_err(|error| error.context(format_args!("cannot read {name}")))?;
             // This releases the table's metadata lock, behind which DDL and then all other statements would wait.
             view.wire.query("ROLLBACK TO unlocked").await?;
@@ -55,7 +55,7 @@ pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool)
 async fn read(
     capture: &mut Capture,
     wire: &mut Wire,
-    renames: &mut Renames,
+    altered: &mut Altered,
     name: &Name,
     stored: Cursor,
     tables_left: usize,
@@ -64,7 +64,7 @@ async fn read(
     let (settings, missing) = (capture.settings.clone(), "it is gone, or the user lacks SELECT on the whole table");
     // The lock keeps the definition as it is.
     wire.query(&format!("SELECT 1 FROM {} LIMIT 0", name.sql())).await?;
-    Box::pin(renames.check(capture, name)).await?;
+    Box::pin(altered.check(capture, name)).await?;
     let mut definition = capture.describe(name).await?.ok_or_else(|| Error::failed(missing))?;
     let custom = snapshot_query(&settings.config, &name.to_string());
     // The expressions of a user's query need not have the character sets of the columns.

@@ -1,7 +1,8 @@
-//! Finds the tables that were replaced after a snapshot's view was opened.
+//! Finds the tables that were altered or replaced after a snapshot's view was opened.
 //!
 //! An online schema change fills a new table, and renames it. The server lets an older view read that table, without
-//! the rows that were copied later. The binlog has those rows only under the temporary name.
+//! the rows that were copied later. The binlog has those rows only under the temporary name. MySQL also hides
+//! the rows of a rebuilt partition from an older view, without an error.
 
 use std::collections::HashSet;
 
@@ -17,16 +18,16 @@ use super::statement::{Query, Statement};
 use super::view::View;
 use super::wire::if_available;
 
-pub(super) struct Renames {
+pub(super) struct Altered {
     /// How far the binlog has been searched.
     position: Position,
     unchanged: HashSet<Name>,
 }
 
-impl Renames {
-    pub(super) fn since(view: &View, server: &Server) -> Renames {
+impl Altered {
+    pub(super) fn since(view: &View, server: &Server) -> Altered {
         let unchanged = view.tables.iter().map(|name| server.stored_name(name.clone())).collect();
-        Renames { position: view.offset.position.clone(), unchanged }
+        Altered { position: view.offset.position.clone(), unchanged }
     }
 
     /// The view must hold the table's metadata lock. After the error, the task restarts and continues in a new view.
@@ -39,7 +40,7 @@ impl Renames {
         } else if self.unchanged.contains(&capture.server.stored_name(name.clone())) {
             Ok(())
         } else {
-            Err(Error::failed("another table has replaced it; the snapshot continues when the task restarts"))
+            Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
         }
     }
 
@@ -54,8 +55,8 @@ impl Renames {
             if event.kind == Kind::Query && !event.body.ends_with(b"\0BEGIN") {
                 let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
                 if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {
-                    for renamed in ddl.names.into_iter().filter(|_| ddl.renames) {
-                        self.unchanged.remove(&capture.server.stored_name(renamed));
+                    for name in ddl.names.into_iter().filter(|_| ddl.action == "ALTER") {
+                        self.unchanged.remove(&capture.server.stored_name(name));
                     }
                 }
             }
