@@ -21,6 +21,9 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self, TypeVar
 
 HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "tools"))
+from ports import reserve_port  # noqa: E402
+
 VLTAVA = Path(os.environ.get("VLTAVA", HERE.parent.parent / "target/release/vltava")).resolve()
 # `interop/run --fetch-connect` downloads Apache's jars and Debezium's plug-in into this directory.
 APACHE = HERE.parent / ".cache/connect-4.3.1"
@@ -75,7 +78,6 @@ class Server:
         self.command: list[str] = []
         self.user: str | None = None
         self.process: subprocess.Popen[bytes] | None = None
-        self.reservations: list[socket.socket] = []
         self.port = self.reserve_port()
         self.address = f"127.0.0.1:{self.port}"
         LOGS.mkdir(parents=True, exist_ok=True)
@@ -83,16 +85,7 @@ class Server:
         self.log.write_text("")
 
     def reserve_port(self) -> int:
-        # While this socket is bound, the kernel gives the port to no other process. On Linux the server can still
-        # listen on it, because both set SO_REUSEADDR.
-        reservation = socket.socket()
-        self.reservations.append(reservation)
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        port: int = reservation.getsockname()[1]
-        if sys.platform != "linux":
-            reservation.close()
-        return port
+        return reserve_port()
 
     def is_ready(self) -> bool:
         with socket.create_connection(("127.0.0.1", self.port), 1):
@@ -131,8 +124,6 @@ class Server:
 
     def close(self) -> None:
         self.kill()
-        for reservation in self.reservations:
-            reservation.close()
 
     def __enter__(self) -> Self:
         try:

@@ -11,6 +11,9 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
+sys.path.append(str(Path(__file__).resolve().parent.parent / "tools"))
+from ports import reserve_ports  # noqa: E402
+
 LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
 VLTAVA = Path(os.environ["VLTAVA"]).resolve()
 CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -61,11 +64,7 @@ class Node:
 
     def __init__(self, folder, first):
         self.folder = folder
-        with contextlib.ExitStack() as stack:
-            sockets = [stack.enter_context(socket.socket()) for _ in range(2)]
-            for one in sockets:
-                one.bind(("127.0.0.1", 0))
-            self.port, controller = [one.getsockname()[1] for one in sockets]
+        self.port, controller = reserve_ports(2)
         self.file = Path(folder, "server.properties")
         # One journey has a quorum whose voters can change, as Kafka's own introduction formats it; the other a static one.
         standalone = ["--standalone"] if first == "kafka" else []

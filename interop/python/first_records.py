@@ -7,13 +7,15 @@
 import contextlib
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "tools"))
+from ports import reserve_ports  # noqa: E402
+
 LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
 VLTAVA = Path(os.environ["VLTAVA"]).resolve()
 PAGES = [HERE.parents[1] / "README.md", HERE.parents[1] / "docs/clients.md"]
@@ -23,18 +25,10 @@ WAIT = 60
 JAVA = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}", "-cp", f"{LIBS}/*"]
 
 
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-
-
 @contextlib.contextmanager
 def lone_node():
     """A node that keeps its data in this directory. Gives its address and its start page."""
-    port, controller = free_ports(2)
+    port, controller = reserve_ports(2)
     listeners = f"listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"
     with open("node.log", "wb") as log:
         node = subprocess.Popen([VLTAVA, "serve", "--set", listeners, "--set", "vltava.metrics.listener="], stdin=subprocess.DEVNULL,

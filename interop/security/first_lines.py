@@ -9,7 +9,6 @@
 import contextlib
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,19 +17,11 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
 
-from node import HERE, LIBS, VLTAVA
+from node import HERE, LIBS, VLTAVA, reserve_ports
 
 PAGE = HERE.parents[1] / "docs/security.md"
 SERVE = "vltava serve server.properties"
 WAIT = 60
-
-
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [str(one.getsockname()[1]) for one in sockets]
 
 
 def lines(ports):
@@ -83,7 +74,7 @@ def read(settings, expected):
 
 def main():
     clients = {"kafka-clients", "librdkafka"}
-    port, controller = free_ports(2)
+    port, controller = reserve_ports(2)
     with tempfile.TemporaryDirectory(prefix="first-lines-", ignore_cleanup_errors=True) as folder:
         os.chdir(folder)
         with secured_node(lines({":9092": f":{port}", ":9093": f":{controller}"})):

@@ -11,6 +11,9 @@ from pathlib import Path
 from provider import AUDIENCE, ISSUER
 
 HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "tools"))
+from ports import reserve_ports  # noqa: E402
+
 LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
 VLTAVA = Path(os.environ["VLTAVA"]).resolve()
 CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -76,11 +79,7 @@ vltava.metrics.listener=
 def serving(kind, folder, listeners, settings, credentials=()):
     """A node with these listeners, which are names and their protocols, and INSIDE, where nobody is asked who he is. Gives their ports."""
     names = [*listeners, "INSIDE", "CONTROLLER"]
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in names]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        ports = {name: one.getsockname()[1] for name, one in zip(names, sockets)}
+    ports = dict(zip(names, reserve_ports(len(names))))
     file = Path(folder, f"{kind}.properties")
     file.write_text(properties(Path(folder, kind), listeners, ports, settings))
     java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1",
