@@ -143,6 +143,12 @@ def wait_for_round(side: Side, number: int) -> None:
 
         wait_for(f"round {number} of {side.tag}_{mode}", has_arrived)
 
+    # The END record of that row's transaction follows it, possibly in the task's next poll.
+    def ended_rounds() -> int:
+        return sum(b"zz_rounds" in (it.value or b"") for it in side.read(f"{side.tag}_default.transaction"))
+
+    wait_for(f"the end of round {number} of {side.tag}", lambda: ended_rounds() >= number)
+
 
 def change(side: Side, number: int) -> None:
     side.postgres.sql(f"{changes(10 * number)} INSERT INTO zz_rounds VALUES ({number});", side.tag)

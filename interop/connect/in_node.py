@@ -94,6 +94,8 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
     # This worker is never started. It reserves the port, and sends the requests.
     worker = Worker(folder, node, "unused", name="in-node-worker")
     settings = {**QUICK_RECOVERY, "listener": worker.address, "exactly.once.source.support": "enabled",
+                # A restarted worker waits for the transaction that its kill has left open.
+                "producer.transaction.timeout.ms": 20_000,
                 "offset.storage.partitions": 2, "consumer.isolation.level": "read_committed"}
     node.command += [f"--set=vltava.connect.{key}={value}" for key, value in settings.items()]
     with node, Postgres(name="in-node-postgres") as postgres, Minio(folder, "in-node-minio") as minio:

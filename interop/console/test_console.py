@@ -67,6 +67,19 @@ class ConsoleTest(BrowserTest):
             self.see(f"This topic is {kind}.")
         self.save("diskless")
 
+    def test_2_click_spans_a_refresh(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.open("topics?q=orders")
+        link = self.page.get_by_role("link", name="orders", exact=True)
+        link.hover()
+        self.page.mouse.down()
+        link.evaluate("(it) => it.classList.add('outdated')")
+        # The second request shows that the page has handled the first response.
+        for _ in range(2):
+            self.page.wait_for_event("request", lambda it: "x-refresh" in it.headers)
+        self.page.mouse.up()
+        expect(self.page).to_have_url(re.compile(r"/topics/orders$"))
+
     def test_2_keyboard_and_theme(self) -> None:
         self.open("topics")
         self.page.keyboard.press("Tab")
@@ -74,7 +87,7 @@ class ConsoleTest(BrowserTest):
         self.page.keyboard.press("/")
         self.page.keyboard.type("paym")
         expect(self.page.locator("tbody tr")).to_have_count(1)
-        self.assertTrue(self.page.url.endswith("/topics?q=paym"), self.page.url)
+        expect(self.page).to_have_url(re.compile(r"/topics\?q=paym$"))
         self.page.locator("[data-theme-toggle]").click()
         self.page.reload()
         expect(self.page.locator("html")).to_have_attribute("data-theme", "dark")

@@ -3,6 +3,7 @@
 import re
 import subprocess
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from compare import Java
@@ -89,6 +90,14 @@ def check_tools(folder: Path, report: Callable[[str], None]) -> None:
             expect(code == 0, f"Apache's {tool} {' '.join(words)} failed: {output}{errors}")
             return str(output)
 
+        def compare_while_unchanged(words: list[str]) -> bool:
+            """A group that has just become stable can still get its tasks, or report their offsets."""
+            tools = (vltava_tool, apache_tool, vltava_tool)
+            before, theirs, ours = (table(tool(nodes, "kafka-streams-groups", *words)) for tool in tools)
+            if before == ours:
+                expect(ours == theirs, f"kafka-streams-groups {' '.join(words)} prints {ours}, and Apache's {theirs}")
+            return before == ours
+
         run.send_random(200)
         instance = run.start(example(), "rust", {"commit.interval.ms": 100})
         run.wait_for_counts()
@@ -99,8 +108,7 @@ def check_tools(folder: Path, report: Callable[[str], None]) -> None:
         describe = ["--describe", "--group", run.name]
         for words in [["--list"], ["--list", "--state"], describe, [*describe, "--verbose"], [*describe, "--state"],
                       [*describe, "--members"], [*describe, "--members", "--verbose"]]:
-            ours, theirs = (table(tool(nodes, "kafka-streams-groups", *words)) for tool in (vltava_tool, apache_tool))
-            expect(ours == theirs, f"kafka-streams-groups {' '.join(words)} prints {ours}, and Apache's {theirs}")
+            run.wait("an unchanged group", partial(compare_while_unchanged, words))
         report("both kafka-streams-groups print the same about a running application")
         for tool in (vltava_tool, apache_tool):
             instance.stop()

@@ -104,7 +104,8 @@ def disturb(run: WordCount, protocol: str, random_failures: int) -> int:
     settings = SETTINGS | {"group.protocol": protocol, "num.standby.replicas": 1}
     first = run.start(example(), "first", settings)
     second = run.start(example(), "second", settings | {"num.stream.threads": 2})
-    failures, brokers, choose = Failures(run), run.cluster.brokers, random.choice
+    chance = random.Random(os.environ.get("SEED", "1"))
+    failures, brokers, choose = Failures(run), run.cluster.brokers, chance.choice
     steps: list[Callable[[Broker], None]] = [
         lambda _: failures.restart_instance(choose([first, second])),
         lambda _: failures.pause_instance(choose([first, second])),
@@ -117,7 +118,7 @@ def disturb(run: WordCount, protocol: str, random_failures: int) -> int:
         step(failures.settle(3))
     for _ in range(random_failures):
         # These do not wait for a stable group, so they also hit rebalances and restorations.
-        time.sleep(random.random())
+        time.sleep(chance.random())
         choose(steps)(choose(brokers))
     failures.settle(3)
     return len(steps) + random_failures

@@ -12,7 +12,6 @@ import os
 import re
 import secrets
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,6 +20,7 @@ from difflib import unified_diff
 from pathlib import Path
 
 from by_hand import write_by_hand
+from ports import reserve_ports
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 60
@@ -107,12 +107,13 @@ class Comparison:
         return self.java.run(CLASSES[tool], *words)
 
     def same(self, tool, *words, servers=True, hide=(), code=True, text=None, sort=False, first=None,
-             unordered=None):
+             unordered=None, live=False):
         """Both sides print the same: all lines, or the first ones; in order, or sorted. `hide` are patterns that are replaced;
-        what `unordered` matches may stand in any order within its line; `{own}` in a word is a name for each side."""
+        what `unordered` matches may stand in any order within its line; `{own}` in a word is a name for each side.
+        A `live` step reads the whole broker, where the sessions and transactions of earlier suites still expire."""
         where = ["--bootstrap-server", self.servers] if servers else []
-        results = []
-        for side, run in (("a", self.theirs), ("b", self.ours)):
+
+        def result(side, run):
             named = [*where, *(word.replace("{own}", f"{side}-{RUN}") for word in words)]
             # Tools with sub-commands want the server in front or behind; in front is right for all but one.
             if tool == "kafka-cluster":
@@ -125,8 +126,14 @@ class Comparison:
             if unordered:
                 out = "\n".join(in_order(unordered, line) for line in out.splitlines())
             lines = out.splitlines()[:first]
-            results.append((sorted(lines) if sort else lines, status, err))
-        (theirs, their_code, their_err), (ours, our_code, our_err) = results
+            return sorted(lines) if sort else lines, status, err
+
+        before, own = result("a", self.theirs), result("b", self.ours)
+        deadline = time.monotonic() + LIMIT
+        # A difference counts unless the output of Kafka's own tool has changed meanwhile.
+        while live and before[0] != own[0] and time.monotonic() < deadline and (after := result("a", self.theirs))[0] != before[0]:
+            before, own = after, result("b", self.ours)
+        (theirs, their_code, their_err), (ours, our_code, our_err) = before, own
         name = " ".join([tool, *words])
         if theirs == ours and (not code or their_code == our_code):
             print(f"same      {name}", flush=True)
@@ -218,14 +225,6 @@ def quotas(it):
     it.same("kafka-configs", "--describe", "--entity-type", "users", "--entity-type", "ips")
 
 
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for free in sockets:
-            free.bind(("127.0.0.1", 0))
-        return [free.getsockname()[1] for free in sockets]
-
-
 def until(holds):
     """Does it hold in time?"""
     deadline = time.monotonic() + LIMIT
@@ -239,7 +238,7 @@ def until(holds):
 @contextlib.contextmanager
 def secured(it):
     """A broker of its own that asks who may do what; whoever connects without a name may do everything."""
-    port, login, controller = free_ports(3)
+    port, login, controller = reserve_ports(3)
     it.write("secured.properties", f"""\
 process.roles=broker,controller
 node.id=1
@@ -276,13 +275,13 @@ def tokens(it, login):
     # Ids, secrets and dates.
     chance = [r"(?m)(^| : )[\w-]{22}\b", r"\S{86}==", r"\d{4}-\d\d-\d\dT\d\d:\d\d"]
     it.same("kafka-delegation-tokens", "--create", "--max-life-time-period", "-1", *words, hide=chance)
-    it.same("kafka-delegation-tokens", "--create", "--max-life-time-period", "60000", "--renewer-principal", "User:bob", "--renewer-principal",
+    it.same("kafka-delegation-tokens", "--create", "--max-life-time-period", "3600000", "--renewer-principal", "User:bob", "--renewer-principal",
             "User:carol", "--owner-principal", "User:alice", *words, hide=chance)
     it.same("kafka-delegation-tokens", "--describe", "--owner-principal", "User:bob", *words, hide=chance)
     made = it.ours("kafka-delegation-tokens", ["--bootstrap-server", login, "--create", "--max-life-time-period", "-1", *words])[1]
     secret = re.search(r"\S{86}==", made).group()
-    it.same("kafka-delegation-tokens", "--renew", "--renew-time-period", "1000", "--hmac", secret, *words, hide=chance)
-    it.same("kafka-delegation-tokens", "--renew", "--renew-time-period", "1000", "--hmac", "AAAA", *words, hide=chance)
+    it.same("kafka-delegation-tokens", "--renew", "--renew-time-period", "3600000", "--hmac", secret, *words, hide=chance)
+    it.same("kafka-delegation-tokens", "--renew", "--renew-time-period", "3600000", "--hmac", "AAAA", *words, hide=chance)
     it.same("kafka-delegation-tokens", "--renew", *words)
     it.same("kafka-delegation-tokens", "--describe", "--create", *words)
 
@@ -325,18 +324,18 @@ def groups(it):
         for side in "ab":
             it.prepare("commit", f"group-{side}-{RUN}", topic, str(partition), str(offset))
     # Groups in one bucket of Java's map stand in the order of the broker's answer.
-    it.same("kafka-consumer-groups", "--list", sort=True)
-    it.same("kafka-consumer-groups", "--list", "--state", sort=True)
-    it.same("kafka-consumer-groups", "--list", "--state", "Empty", "--type", sort=True)
+    it.same("kafka-consumer-groups", "--list", sort=True, live=True)
+    it.same("kafka-consumer-groups", "--list", "--state", sort=True, live=True)
+    it.same("kafka-consumer-groups", "--list", "--state", "Empty", "--type", sort=True, live=True)
     it.same("kafka-consumer-groups", "--list", "--state", "nonsense", code=False)
-    it.same("kafka-groups", "--list", sort=True)
-    it.same("kafka-groups", "--list", "--consumer", sort=True)
+    it.same("kafka-groups", "--list", sort=True, live=True)
+    it.same("kafka-groups", "--list", "--consumer", sort=True, live=True)
     it.same("kafka-consumer-groups", "--describe", "--group", group)
     it.same("kafka-consumer-groups", "--describe", "--group", group, "--verbose")
     it.same("kafka-consumer-groups", "--describe", "--group", group, "--members")
     it.same("kafka-consumer-groups", "--describe", "--group", group, "--state")
     it.same("kafka-consumer-groups", "--describe", "--group", "absent")
-    it.same("kafka-consumer-groups", "--describe", "--all-groups")
+    it.same("kafka-consumer-groups", "--describe", "--all-groups", live=True)
     reset = ["--reset-offsets", "--group", group, "--topic", topic]
     for how in (["--to-earliest"], ["--to-latest"], ["--to-current"], ["--to-offset", "5"], ["--to-offset", "99"],
                 ["--to-datetime", "2023-11-14T22:13:20.005"], ["--by-duration", "P7D"], ["--to-earliest", "--dry-run"],
@@ -361,7 +360,7 @@ def groups(it):
 
 
 def records(it):
-    it.same("kafka-get-offsets")
+    it.same("kafka-get-offsets", live=True)
     it.same("kafka-get-offsets", "--topic", f"read-{RUN}", "--time", "earliest")
     it.same("kafka-get-offsets", "--topic", f"read-{RUN}", "--time", "-3")
     it.same("kafka-get-offsets", "--topic", f"read-{RUN}", "--time", "1700000000005")
@@ -375,7 +374,7 @@ def records(it):
                 hide=[] if offset == 4 else [r"error: .*Exception: .*"])
     it.same("kafka-log-dirs", "--describe", "--topic-list", f"read-{RUN}")
     # Java prints a hash map's order.
-    it.same("kafka-log-dirs", "--describe", unordered=PARTITION_OF_LOG_DIR)
+    it.same("kafka-log-dirs", "--describe", unordered=PARTITION_OF_LOG_DIR, live=True)
     it.same("kafka-log-dirs", "--describe", "--broker-list", "9")
 
 
@@ -408,7 +407,7 @@ def cluster(it):
     for _ in range(2):
         it.same("connect-internal-topics", "create", "--worker-config", "{own}.properties", servers=False,
                 hide=[r"(?s)\A.*?(?=Created|Internal)."])
-    it.same("kafka-transactions", "list", sort=True)
+    it.same("kafka-transactions", "list", sort=True, live=True)
     it.same("kafka-transactions", "describe-producers", "--topic", f"read-{RUN}", "--partition", "0")
     it.same("kafka-transactions", "find-hanging", "--topic", f"read-{RUN}")
     it.same("kafka-transactions", "find-hanging")
@@ -488,14 +487,15 @@ def coordinators(it):
     partition = min(code, 2**32 - code) % int(re.search(r"PartitionCount: (\d+)", described).group(1))
     for formatter in ("OffsetsMessageFormatter", "GroupMetadataMessageFormatter"):
         it.same("kafka-console-consumer", "--topic", "__consumer_offsets", "--partition", str(partition), "--offset", "earliest", "--timeout-ms",
-                "3000", "--formatter", f"org.apache.kafka.tools.consumer.{formatter}")
+                "3000", "--formatter", f"org.apache.kafka.tools.consumer.{formatter}", live=True)
 
 
 def performance(it):
     """The words and the columns; what is measured is another matter."""
     numbers = {"hide": [r"-?\d+(\.\d+)?(E-?\d+)?"]}
     it.ours("kafka-topics", ["--bootstrap-server", it.servers, "--create", "--topic", f"performance-{RUN}", "--partitions", "1"])
-    send = ["--topic", f"performance-{RUN}", "--num-records", "1000", "--throughput", "-1"]
+    no_progress = ["--reporting-interval", "600000"]
+    send = ["--topic", f"performance-{RUN}", "--num-records", "1000", "--throughput", "-1", *no_progress]
     it.same("kafka-producer-perf-test", *send, "--record-size", "100", **numbers)
     keys = ["--key-distribution", "random", "--record-key-range", "5", "--random-seed", "3"]
     it.same("kafka-producer-perf-test", *send, "--record-size", "100", *keys, **numbers)
@@ -531,7 +531,7 @@ log.dirs={it.folder.name}/one-{side}-{RUN},{it.folder.name}/two-{side}-{RUN}
 
 def server(it):
     it.same("kafka-server-start", "--version", servers=False)
-    port, controller = free_ports(2)
+    port, controller = reserve_ports(2)
     # No other node of this machine has this number, and none else is to be stopped.
     number = 100_000 + port
     it.write("started.properties", f"""\
@@ -568,7 +568,7 @@ def files(it):
         it.same("kafka-dump-log", "--files", str(segment), *more, servers=False)
     offsets = [path for path in sorted(Path(data).resolve().glob("__consumer_offsets-*/*.log")) if path.stat().st_size > 0]
     for path in offsets:
-        it.same("kafka-dump-log", "--files", str(path), "--offsets-decoder", servers=False)
+        it.same("kafka-dump-log", "--files", str(path), "--offsets-decoder", servers=False, live=True)
     # A copy: Apache Kafka appends to this log twice a second, also between the two who read it.
     growing = sorted(Path(data).resolve().glob("__cluster_metadata-0/*.log"))[0]
     metadata = Path(it.folder.name, growing.parent.name, growing.name)

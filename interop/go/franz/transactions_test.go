@@ -118,10 +118,16 @@ func TestAGroupSessionCopiesExactlyOnce(t *testing.T) {
 		}
 	}
 	awaitCommitted(ctx, t, output, 0, wanted...)
-	offsets, err := admin(t).FetchOffsets(ctx, group)
-	check.OK(t, err)
-	at, _ := offsets.Lookup(input, 0)
-	check.Same(t, "offset", 50, at.At)
+	// The marker may reach the group's partition after it has reached the output.
+	it := admin(t)
+	check.Eventually(t, "the group is at offset 50", func() string {
+		offsets, err := it.FetchOffsets(ctx, group)
+		check.OK(t, err)
+		if at, _ := offsets.Lookup(input, 0); at.At != 50 {
+			return fmt.Sprintf("offset %d", at.At)
+		}
+		return ""
+	})
 }
 
 func TestTransactionsAreListedAndDescribed(t *testing.T) {
