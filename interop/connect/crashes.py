@@ -139,6 +139,10 @@ class Pipeline:
         """The table that a consumer builds from the events."""
         return {row: version for row, events in self.read().events.items() if (version := events[-1][1]) is not None}
 
+    def has_stored_end_of_snapshot(self) -> bool:
+        offsets = self.workers[0].call("GET", "/connectors/source/offsets")["offsets"]
+        return bool(offsets) and "snapshot" not in offsets[0]["offset"]
+
     def busiest_worker(self) -> Worker | None:
         """The worker that runs the source's task, as soon as it also runs a task of the sink."""
         source, sink = (task_owners(self.workers[0], name) for name in ("source", f"sink-{self.name}"))
@@ -254,8 +258,10 @@ def check(folder: Path, passed: Callable[[str], None]) -> None:
             scenario.wait_for_snapshot()
             scenario.kill_each(scenario.advance_snapshot)
             postgres.sql(f"SELECT setval('gate', {100 * ROWS})")
-            scenario.advance_stream()
+            # Until then a restarted task resumes the snapshot, even if it has already streamed changes.
+            scenario.wait_for_each("the stored end of the snapshot", Pipeline.has_stored_end_of_snapshot)
             last_early_row = scenario.last_row()
+            scenario.advance_stream()
             scenario.kill_each(scenario.advance_stream)
             for _ in range(RANDOM_FAILURES):
                 scenario.fail_at_random()
