@@ -36,8 +36,8 @@ COLUMNS = {
         ("tinyblob NOT NULL, UNIQUE (c(255), id)", "2|1"),
         ("text, v text AS (CONCAT(c, 'x')) VIRTUAL, w json AS (JSON_ARRAY(c)) VIRTUAL", "'a'|NULL"),
         ("char(0), b binary(0), y year, u int unsigned DEFAULT 4294967295", "''|NULL"),
-        ("json", "'-0.0'|'1e15'|'123456789012345678.0'|'1e-15'|'1.2345678901234567e-14'|"
-                 "'1234567890123456.5'|'{\"\": []}'|JSON_ARRAY(b'1', x'', 0.00)"),
+        ("json", ("'-0.0'|'1e15'|'123456789012345678.0'|'1e-15'|'1.2345678901234567e-14'|"
+                 "'1234567890123456.5'|'{\"\": []}'|JSON_ARRAY(b'1', x'', 0.00)")),
     ],
     "mysql": [
         *((f"{kind}(4) COLLATE utf8mb4_0900_{it}{KEY}", TEXTS) for kind in ("char", "varchar")
@@ -51,8 +51,8 @@ COLUMNS = {
           for it in ("nopad_bin", "uca1400_nopad_ai_ci")),
         ("text NOT NULL, UNIQUE (c, id)", "2|1"),
         ("int NOT NULL, UNIQUE (c, id) USING HASH", "2|1"),
-        ("int, s date DEFAULT 20200101, e date DEFAULT 20210101, PERIOD FOR p (s, e), "
-         "PRIMARY KEY (id, p WITHOUT OVERLAPS)", "2|1"),
+        (("int, s date DEFAULT 20200101, e date DEFAULT 20210101, PERIOD FOR p (s, e), "
+         "PRIMARY KEY (id, p WITHOUT OVERLAPS)"), "2|1"),
         ("uuid" + KEY, "|".join(f"'{a}0000000-0000-{v}000-{w}000-00000000000{9 - a}'"
                                 for a in (1, 2) for v in "147" for w in "08c")),
         ("inet6" + KEY, "'::'|'::1.2.3.4'|'::ffff:1.2.3.4'|'1::'|'::2020'"),
