@@ -174,7 +174,10 @@ def check_tools(nodes: Cluster, report: Callable[[str], None]) -> None:
             queue.wait_until_finished()
             groups(*(f"--describe --group tools {view} {verbose}" for view in ("", "--members", "--state")
                      for verbose in ("", "--verbose")))
-            groups("--list", "--list --state empty", "--delete --group tools --group none",
+            # The order is unspecified: Java's depends on hash collisions of the random group names.
+            for flags in ([], ["--state", "empty"]):
+                both.same("kafka-share-groups", "--list", *flags, sort=True)
+            groups("--delete --group tools --group none",
                    "--reset-offsets --group tools --all-topics --to-latest --execute",
                    "--delete-offsets --group tools --topic tools", "--describe --group none")
             both.same("kafka-consumer-groups", "--describe", "--group", "tools", hide=compare.WORDS)
