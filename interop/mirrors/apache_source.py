@@ -13,13 +13,13 @@ from brokers import KAFKA_LIBS, Broker, Cluster, cluster
 from confluent_kafka import Consumer, Producer
 from servers import QUICK_JVM, TIMEOUT_SECONDS, Server, wait_for, write_properties
 
-from support import batches, client_file, describe, expect, expect_in, run, vltava
+from support import await_leaders, batches, client_file, describe, expect, expect_in, run, vltava
 
 PARTITIONS = 3
 CODECS = ["lz4", "zstd", "gzip", "snappy", "none"]
 SOURCE = {"log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 4 << 20, "broker.session.timeout.ms": 6000}
 # The target does not compact, so that its batches stay comparable.
-TARGET = {"log.cleaner.threads": 0}
+TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000}
 
 
 @contextlib.contextmanager
@@ -98,6 +98,7 @@ def compact(source: Cluster) -> None:
     """Leaves a topic with gaps and a marker that compaction has emptied, and stops its compaction."""
     vltava(source, "topics create table --config cleanup.policy=compact --config segment.ms=50 "
                    "--config min.cleanable.dirty.ratio=0 --config delete.retention.ms=0")
+    await_leaders(source, "table")
     idle, busy = transactional(source, "idle"), transactional(source, "busy", "lz4")
     write(idle, "table", "aborted", 1)
     # The new instance aborts the transaction with a higher epoch, which the emptied marker preserves.
@@ -113,6 +114,10 @@ def compact(source: Cluster) -> None:
     vltava(source, "configs alter --topic table --set min.compaction.lag.ms=9000000 --set delete.retention.ms=9000000")
 
 
+def await_batches(broker: Broker, partition: str, count: int) -> None:
+    wait_for(f"{count} batches of {partition} on {broker.name}", lambda: len(batches(broker, partition)) >= count)
+
+
 def check_apache(folder: Path) -> Iterator[str]:
     old = os.environ.get("ZOOKEEPER_KAFKA_LIBS")
     with (with_zookeeper(folder, old) if old else cluster("kafka", folder, SOURCE, is_apache=True) as source,
@@ -125,6 +130,7 @@ def check_apache(folder: Path) -> Iterator[str]:
 
 def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(source, f"topics create orders --partitions {PARTITIONS}")
+    await_leaders(source, "orders", PARTITIONS)
     vltava(target, "mirrors create old --source source.properties --topics orders")
     committed: list[str] = []
     stop = threading.Event()
@@ -139,13 +145,17 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
             for broker in [target.brokers[0], source.brokers[0], target.brokers[1]]:
                 await_more()
                 broker.kill()
+                if broker in target.brokers:
+                    # Otherwise the ISR from before the kill can end the next wait.
+                    wait_for("the fencing", lambda: not target.is_in_sync())
                 broker.start()
                 wait_for("the ISR", target.is_in_sync)
             await_more()
             read = {reader: reader(source, 50) for reader in (read_with_java, read_with_librdkafka)}
             # The restart of the source has ended any compaction that was still running.
             vltava(target, "mirrors alter old --topics orders,table")
-            expect_in("orders-", vltava(target, "mirrors promote old --dry-run --idle 600", code=1))
+            # A leader that is still reconnecting is reported first.
+            wait_for("the blocker", lambda: "orders-" in vltava(target, "mirrors promote old --dry-run --idle 600", 1))
         finally:
             stop.set()
         writer.result()
@@ -154,6 +164,7 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
     for partition in ["table-0", *(f"orders-{number}" for number in range(PARTITIONS))]:
         original = list(batches(source.brokers[0], partition).values())
         for broker in target.brokers:
+            await_batches(broker, partition, len(original) + 1)
             expect(f"{partition} on {broker.name}", list(batches(broker, partition).values())[:-1], original)
     yield "every batch is byte-identical after transactions, compaction and kills on both sides"
 
@@ -165,6 +176,7 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
 
 def check_failover(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(source, "topics create open")
+    await_leaders(source, "open")
     producer = transactional(source, "open")
     write(producer, "open", "never", 1)
     vltava(target, "mirrors create lost --source source.properties --topics open --config sync.interval.ms=500")

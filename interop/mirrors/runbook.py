@@ -8,7 +8,7 @@ from pathlib import Path
 from brokers import Broker, cluster
 from servers import HEALTH, VLTAVA, wait_for
 
-from support import await_end, batches, client_file, describe, expect, expect_in, run, vltava
+from support import await_end, await_leaders, batches, client_file, describe, expect, expect_in, run, vltava
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/disaster-recovery.md"
 
@@ -54,6 +54,7 @@ def check_runbook(folder: Path) -> Iterator[str]:
         yield "a failover reports the loss, and the group continues"
 
         primary.brokers[0].start()
+        await_leaders(primary, "orders")
         expect_in("save and truncate 1 record", shell(go_back))
         shell(promote)
         vltava(primary, "produce orders", lines="e\n")
@@ -87,13 +88,14 @@ def check_services(folder: Path) -> Iterator[str]:
     with (cluster("old", folder, {"vltava.registry.listener": old}) as source,
           cluster("new", folder, services) as target):
         client_file(source, "old")
-        wait_for("the registry", lambda: page(f"{old}/subjects"))
+        wait_for("the registries", lambda: page(f"{old}/subjects") and page(f"{new}/subjects"))
         register(old, "string")
         vltava(source, "topics create events --config segment.bytes=1048576")
         vltava(target, "mirrors create old --source old.properties --topics events")
         wait_for("the schema", lambda: "string" in page(f"{new}/schemas/ids/1"))
         expect_in("mirror 'old'", register(new, "int", code=1))
-        expect_in('vltava_mirror_lag_records{mirror="old",topic="_schemas"} 0', page(f"{metrics}/metrics"))
+        lag = 'vltava_mirror_lag_records{mirror="old",topic="_schemas"} 0'
+        wait_for("the metric", lambda: lag in page(f"{metrics}/metrics"))
         expect_in('href="topics/events"', page(f"{console}/mirrors"))
         yield "the registry serves mirrored schemas, and the metrics and the console show the mirror"
 

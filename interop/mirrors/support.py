@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from brokers import Broker, Cluster
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import OffsetSpec  # type: ignore[attr-defined]
 from servers import TIMEOUT_SECONDS, VLTAVA, CheckError, wait_for, write_properties
 
 
@@ -48,12 +50,21 @@ def await_end(nodes: Cluster, mirror: str, topic: str, end: int) -> None:
     wait_for(f"offset {end} of {topic}", lambda: describe(nodes, mirror)[topic]["partitions"][0]["end_offset"] == end)
 
 
+def await_leaders(nodes: Cluster, topic: str, partitions: int = 1) -> None:
+    """Waits until the partitions serve ListOffsets. A broker listens, and lists a new topic, before that."""
+    ends = {TopicPartition(topic, number): OffsetSpec.latest() for number in range(partitions)}
+    wait_for(f"the leaders of {topic}",
+             lambda: all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=5).values()))
+
+
 def batches(broker: Broker, partition: str) -> dict[int, bytes]:
-    """The batches of a replica by base offset, without the zero padding that Vltava may append."""
+    """The complete batches of a replica by base offset, without the zero padding that Vltava may append."""
     found = {}
     for segment in sorted((broker.folder / f"{broker.name}-data" / partition).glob("*.log")):
         data, position = segment.read_bytes(), 0
         while position + 12 <= len(data) and (header := struct.unpack_from(">qi", data, position))[1] > 0:
+            if position + 12 + header[1] > len(data):
+                break
             found[header[0]] = data[position:position + 12 + header[1]]
             position += 12 + header[1]
     return found

@@ -84,7 +84,7 @@ class Migration:
             load = Load(self.servers, variant.with_librdkafka, LOGS / f"{self.name}-clients.log")
             self.cleanup.callback(load.close)
             levels = self.levels()
-            queue = ShareLoad(self.servers, has_dead_letters=levels["share.version"] >= 2)
+            queue = ShareLoad(self.brokers(), has_dead_letters=levels["share.version"] >= 2)
             self.cleanup.callback(queue.close)
             load.await_running()
             queue.expect_progress()
@@ -158,6 +158,9 @@ class Migration:
         self.topics.append(f"created-{len(self.topics)}")
         port = member.port if member.is_broker else self.brokers()[0].port
         expect("CreateTopics", protocol.create_topic(port, self.topics[-1], [[1, 2, 3]]), protocol.NONE)
+        # The next safe-to-stop then also sees the election, whichever broker it reads.
+        eventually("all brokers know the new topic",
+                   lambda: all(protocol.partitions(it.port, self.topics[-1]) for it in self.brokers()), True)
         member.running()
 
     def resize(self, load: Load) -> None:

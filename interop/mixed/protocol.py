@@ -102,11 +102,24 @@ def partitions(port: int, topic: str) -> list[Partition] | None:
     return metadata(port)[1].get(topic)
 
 
+def leads(port: int, topic: str, partition: int) -> bool:
+    """Whether the broker serves ListOffsets. Apache Kafka names itself in Metadata earlier, and until it is ready it
+    can reject a producer's first batch and accept the second."""
+    response = call(port, 2, 1, int32(-1) + array(string(topic) + array(struct.pack(">iq", partition, -1))))
+    _count, _name = response.int32(), response.string()
+    return int(response.fields("iih")[2]) == NONE
+
+
 def find_coordinator(port: int, key_type: int, key: str) -> int:
     """Returns the node id, or -1 after an error."""
     response = call(port, 10, 1, string(key) + bytes([key_type]))
     _throttle, error, _message = response.int32(), response.int16(), response.string()
     return response.int32() if error == NONE else -1
+
+
+def coordinates(port: int, group: str) -> bool:
+    """Whether the broker has loaded the group's offsets. The error code ends an OffsetFetch response."""
+    return int.from_bytes(call(port, 9, 2, string(group) + array()).data[-2:]) == NONE
 
 
 def quorum_leader(port: int) -> int:

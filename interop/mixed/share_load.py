@@ -2,39 +2,43 @@
 
 Every record must be delivered, and none may return after the broker confirmed its acceptance or rejection. Some records
 are released once, so the stored state has gaps and delivery counts. With share.version 2, each confirmed rejection
-must have a dead letter.
+must have a dead letter, unless Apache Kafka has logged that it dropped one.
 """
 
 import threading
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
+import protocol
 from members import vltava
-from nodes import TIMEOUT_SECONDS, CheckError, eventually, expect
+from nodes import TIMEOUT_SECONDS, CheckError, Node, eventually, expect
 
 GROUP, TOPIC, DEAD_LETTERS = "workers", "jobs", "dlq.jobs"
 PARTITIONS = 3
 RELEASE_EVERY, REJECT_EVERY = 5, 7
 ROUND_SECONDS = 0.1
+DROPPED = b"Failed to write to DLQ, proceeding to ARCHIVED"
 # A partition and an offset.
 Position = tuple[int, int]
 
 
 class ShareLoad:
-    def __init__(self, servers: str, has_dead_letters: bool) -> None:
-        self.servers, self.has_dead_letters = servers, has_dead_letters
+    def __init__(self, brokers: Sequence[Node], has_dead_letters: bool) -> None:
+        servers = ",".join(broker.address for broker in brokers)
+        self.brokers, self.servers, self.has_dead_letters = brokers, servers, has_dead_letters
         self.client: dict[str, Any] = {"bootstrap.servers": servers, "log_level": 0, "reconnect.backoff.max.ms": 500}
         self.produced: set[Position] = set()
         self.delivered: set[Position] = set()
         # The final acknowledgement was sent, and confirmed.
         self.acknowledged: set[Position] = set()
         self.confirmed: set[Position] = set()
-        self.admin("topics", "create", TOPIC, "--partitions", PARTITIONS)
+        self.create(TOPIC, PARTITIONS)
         self.configure("share.auto.offset.reset=earliest")
         if has_dead_letters:
-            self.admin("topics", "create", DEAD_LETTERS, "--config", "errors.deadletterqueue.group.enable=true")
+            self.create(DEAD_LETTERS, 1, "--config", "errors.deadletterqueue.group.enable=true")
             self.configure(f"errors.deadletterqueue.topic.name={DEAD_LETTERS}")
         self.stopped = threading.Event()
         self.pool = ThreadPoolExecutor(1)
@@ -42,6 +46,14 @@ class ShareLoad:
 
     def admin(self, *words: object) -> None:
         vltava(*words, "--bootstrap-server", self.servers, "--timeout-ms", TIMEOUT_SECONDS * 1000)
+
+    def create(self, topic: str, partitions: int, *flags: str) -> None:
+        self.admin("topics", "create", topic, "--partitions", partitions, *flags)
+        ports = [broker.port for broker in self.brokers]
+        eventually(f"all brokers know {topic}", lambda: all(protocol.partitions(port, topic) for port in ports), True)
+        eventually(f"the leaders of {topic}",
+                   lambda: sum(protocol.leads(port, topic, it) for port in ports for it in range(partitions)),
+                   partitions)
 
     def configure(self, setting: str) -> None:
         self.admin("configs", "alter", "--group", GROUP, "--set", setting)
@@ -105,7 +117,8 @@ class ShareLoad:
                 headers: dict[str, Any] = dict(message.headers() or [])
                 if headers:
                     missing.discard((int(headers["__dlq.errors.partition"]), int(headers["__dlq.errors.offset"])))
-            return missing
+            dropped = sum(broker.output.read_bytes().count(DROPPED) for broker in self.brokers)
+            return missing if len(missing) > dropped else set()
 
         try:
             eventually("the rejected records without a dead letter", remaining, set())

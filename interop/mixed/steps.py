@@ -50,6 +50,9 @@ class Steps:
     def await_partitions(self, seen_by: list[Node], topic: str, wanted: list[Partition] | None) -> None:
         for broker in seen_by:
             eventually(f"{topic} as {broker} sees it", partial(protocol.partitions, broker.port, topic), wanted)
+            for number, partition in enumerate(wanted or []):
+                if partition.leader == broker.id:
+                    eventually(f"{broker} leads {topic}", partial(protocol.leads, broker.port, topic, number), True)
 
     def await_full_isr(self, topic: str, *leaders: Node) -> None:
         isr = {broker.id for broker in self.brokers}
@@ -86,6 +89,8 @@ class Steps:
             return protocol.find_coordinator(self.other(coordinator).port, key_type, tried[-1])
 
         eventually(f"{coordinator} leads a partition of {INTERNAL_TOPICS[key_type]}", next_coordinator, coordinator.id)
+        if key_type == protocol.GROUP:
+            eventually(f"{coordinator} has loaded", partial(protocol.coordinates, coordinator.port, tried[-1]), True)
         return tried[-1]
 
     def write_snapshot(self, broker: Node, controllers: list[Node]) -> None:
@@ -250,15 +255,16 @@ class Steps:
     def offsets_survive(self, broker: Node) -> None:
         """The only running broker has loaded the offsets that either coordinator wrote."""
         for (group, topic), wanted in self.offsets.items():
+            eventually(f"{broker} coordinates {group}", partial(protocol.coordinates, broker.port, group), True)
             expect(f"the offsets of {group} on {broker}", committed_offsets([broker], group, topic), wanted)
 
     def rebalance(self) -> None:
         """Waits until every replicated partition has both brokers in its ISR, then elects the preferred leaders."""
 
         def lagging() -> list[str]:
-            topics = protocol.metadata(self.vltava.port)[1]
-            replicated = {name: topic for name, topic in topics.items() if not name.startswith(("early", "filler"))}
-            return [name for name, topic in replicated.items() if any(len(partition.isr) < 2 for partition in topic)]
+            topics = [topic for broker in self.brokers for topic in protocol.metadata(broker.port)[1].items()]
+            replicated = [(name, topic) for name, topic in topics if not name.startswith(("early", "filler"))]
+            return [name for name, topic in replicated if any(len(partition.isr) < 2 for partition in topic)]
 
         self.await_brokers(*self.brokers)
         eventually("the under-replicated topics", lagging, [])
@@ -282,9 +288,11 @@ class Steps:
             expect_records([follower], topic, 0, numbered("before") + numbered("after"))
 
     def dump_metadata(self, controller: Node) -> list[str]:
-        files = ",".join(map(str, controller.segments(METADATA_PARTITION)))
+        # A live segment can end with zero padding, which Apache Kafka's tool takes for corruption.
+        copy = controller.data.parent / controller.segments(METADATA_PARTITION)[0].name
+        copy.write_bytes(b"".join(controller.batches(METADATA_PARTITION)))
         tool = "org.apache.kafka.tools.DumpLogSegments"
-        return self.tools.run(tool, "--cluster-metadata-decoder", "--files", files).splitlines()
+        return self.tools.run(tool, "--cluster-metadata-decoder", "--files", str(copy)).splitlines()
 
     def controlled_shutdowns(self) -> None:
         """The last step: it leaves the Apache Kafka broker stopped."""

@@ -1,10 +1,10 @@
 // A Java share consumer for the queues suite. workers.py describes its arguments and output.
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
@@ -29,7 +29,7 @@ public class Worker {
         consumer.subscribe(List.of(arguments[1]));
         var renewed = new HashSet<String>();
         while (true) {
-            var done = new StringBuilder();
+            var done = new HashMap<Integer, String>();
             for (var record : consumer.poll(Duration.ofSeconds(1))) {
                 // A later poll returns a renewed record again.
                 if (record.value().startsWith("renew") && renewed.add(record.value())) {
@@ -40,14 +40,15 @@ public class Worker {
                 System.out.print("got " + delivery);
                 consumer.acknowledge(record, type(record));
                 if (type(record) != AcknowledgeType.RELEASE) {
-                    done.append("done ").append(delivery);
+                    done.merge(record.partition(), "done " + delivery, String::concat);
                 }
             }
             try {
-                var results = consumer.commitSync(Duration.ofSeconds(5));
-                if (!results.isEmpty() && results.values().stream().allMatch(Optional::isEmpty)) {
-                    System.out.print(done);
-                }
+                consumer.commitSync(Duration.ofSeconds(5)).forEach((partition, error) -> {
+                    if (error.isEmpty()) {
+                        System.out.print(done.getOrDefault(partition.partition(), ""));
+                    }
+                });
             } catch (TimeoutException unconfirmed) {
                 System.err.println(unconfirmed);
             }

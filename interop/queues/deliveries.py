@@ -116,14 +116,14 @@ def check_kills(nodes: Cluster, report: Callable[[str], None]) -> None:
         load.wait_for_progress()
         load.finish()
     got, done = counts(workers, "got"), counts(workers, "done")
-    letters = {it["value"] for it in queue.records("dlq.")}
+    # Apache Kafka archives a record whose dead letter cannot be written.
+    dead = {it for it in load.stored if it.startswith(DEAD) and not IS_APACHE}
+    wait_for("the dead letters", lambda: dead <= {it["value"] for it in queue.records("dlq.")})
     problems = {
         "were lost": load.stored - got.keys(),
         "returned after the restart": {it for it in finished if got[it] != finished[it]},
         "returned after a confirmed acknowledgement": {it for it in done if done[it] != [max(got[it])]},
         "exceeded the delivery limit": {it for it in got if max(got[it]) > DELIVERY_LIMIT},
-        # Apache Kafka archives a record whose dead letter cannot be written.
-        "have no dead letter": {it for it in load.stored - letters if it.startswith(DEAD) and not IS_APACHE},
     }
     expect(done and not any(problems.values()), f"of {len(got)} records, these {problems}")
     report(f"{len(got)} records survive the kill of each node and of all nodes, and no finished one returns")

@@ -14,7 +14,7 @@ def main(bootstrap: str, name: str) -> None:
     })
     consumer.subscribe([name])
     while True:
-        done = ""
+        done = []
         for record in consumer.poll(1):
             value, count = record.value().decode(), record.delivery_count()
             print(f"got {value} {count}", flush=True)
@@ -22,10 +22,9 @@ def main(bootstrap: str, name: str) -> None:
                 consumer.acknowledge(record, types.RELEASE)
             else:
                 consumer.acknowledge(record, types.REJECT if value.startswith("reject") else types.ACCEPT)
-                done += f"done {value} {count}\n"
-        results = consumer.commit_sync(5)
-        if results and all(error is None for error in results.values()):
-            print(done, end="", flush=True)
+                done.append((record.partition(), f"done {value} {count}\n"))
+        confirmed = {it.partition for it, error in consumer.commit_sync(5).items() if error is None}
+        print("".join(line for partition, line in done if partition in confirmed), end="", flush=True)
 
 
 if __name__ == "__main__":

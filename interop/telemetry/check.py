@@ -56,14 +56,18 @@ def check_pushes(both: compare.Comparison, nodes: Cluster, address: str) -> None
 
     nodes.create_topics("telemetry", "records")
     java(TOOL, "--alter --name all --metrics org.apache.kafka. --interval 200 --match client_id=pushing-.*")
-    java("kafka-producer-perf-test", f"--topic {TOPIC} --num-records {RECORDS} --record-size 10 --throughput 10 "
-         "--command-property client.id=pushing-java")
-    sent = values("kafka_client_producer_record_send_total", "pushing-java")
-    # The push at close() is not guaranteed, so the last records may be missing.
+
+    def send() -> list[float]:
+        java("kafka-producer-perf-test", f"--topic {TOPIC} --num-records {RECORDS} --record-size 10 --throughput 10 "
+             "--command-property client.id=pushing-java")
+        return [it for it in values("kafka_client_producer_record_send_total", "pushing-java") if it]
+
+    # The push at close() is not guaranteed, so the last records may be missing, and all of them in a cold JVM.
+    sent = wait_for("the Java producer's push", send)
     both.holds(f"the Java producer reports {sent} of {RECORDS} records", len(sent) == 1 and 0 < sent[0] <= RECORDS)
 
     def consume() -> list[float]:
-        java("kafka-consumer-perf-test", f"--topic {TOPIC} --num-records {RECORDS + 1} --timeout 2000 "
+        java("kafka-consumer-perf-test", f"--topic {TOPIC} --num-records 1000000 --timeout 2000 "
              "--command-property client.id=pushing-java")
         return values("kafka_client_consumer_fetch_manager_records_lag", "pushing-java")
 
