@@ -13,6 +13,7 @@ mod encryption;
 mod every_api;
 mod every_entry;
 mod flood;
+mod fuzz_lock;
 mod hostile;
 mod kafka_beans;
 mod levels;
