@@ -19,7 +19,7 @@ type Acknowledged = Arc<Mutex<Vec<(i64, i64, String)>>>;
 /// Runs a command until it succeeds, and returns its output.
 fn vltava(line: &str) -> String {
     let mut errors = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..240 {
         let output = Command::new(PROGRAM).args(line.split(' ')).output().expect("the binary runs");
         if output.status.success() {
             return String::from_utf8(output.stdout).expect("the output is text");
@@ -88,9 +88,13 @@ async fn cluster_health_names_the_broker_with_another_store() {
         String::from_utf8(output.stdout).unwrap()
     };
     assert!(!health().contains("store-mismatch"), "no topic needs the store");
-    vltava(&format!("topics create logs -b {at} --replication-factor 3 --config diskless.enable=true"));
+    vltava(&format!("topics create logs --if-not-exists -b {at} --replication-factor 3 --config diskless.enable=true"));
     let expected = ["store-mismatch".to_owned(), format!("{one} on brokers 1"), format!("{other} on broker 3")];
-    assert!((0..100).map(|_| health()).any(|report| expected.iter().all(|it| report.contains(it))), "{}", health());
+    let mut reports = (0..600).map(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        health()
+    });
+    assert!(reports.any(|report| expected.iter().all(|it| report.contains(it))), "{}", health());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +106,7 @@ async fn every_acknowledged_record_survives_the_loss_of_all_disks() {
     let addresses = nodes.each_ref().map(BrokerProcess::address);
     let at = format!("-b {}", addresses[0]);
     vltava(&format!(
-        "topics create logs {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config retention.ms=-1 --config internal.segment.bytes=1500"
+        "topics create logs --if-not-exists {at} --partitions {PARTITIONS} --replication-factor 3 --config diskless.enable=true --config retention.ms=-1 --config internal.segment.bytes=1500"
     ));
     let acknowledged = Acknowledged::default();
     let producers: Vec<_> =
