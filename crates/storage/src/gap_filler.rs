@@ -1,7 +1,8 @@
 //! A remote segment without records that stands in for lost ones, so that readers and compaction pass the gap.
 //!
 //! It aborts the transactions whose markers may have been in the gap. Otherwise `read_committed` consumers could get
-//! aborted records.
+//! aborted records. A transaction for whose marker the gap has no offset gets only an index entry, which ends at the
+//! gap's first offset. So a fetch response must not continue past this segment.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +31,7 @@ pub struct GapFiller {
 
 impl GapFiller {
     /// Takes the indexes of the segments on both sides, of which the later one ends at `after_end`. `None` if they are
-    /// invalid, or if the gap has too few offsets for the markers.
+    /// invalid.
     pub fn new(
         gap: Range<Offset>,
         [_, _, producers_before, ..]: &[Bytes; 5],
@@ -42,7 +43,7 @@ impl GapFiller {
         // Where each producer's first transaction starts that the later segment aborts or leaves open.
         let after = Producers::from_snapshot(producers_after, after_end, usize::MAX).ok()?;
         let mut later: BTreeMap<i64, Offset> = after.open_transactions().map(|(first, id)| (id, first)).collect();
-        let aborted_after = txn_index::decode(aborted_after, gap.end).ok()?;
+        let aborted_after = txn_index::decode_remote(aborted_after, gap.end).ok()?;
         later.extend(aborted_after.iter().rev().map(|it| (it.producer_id, it.first_offset)));
         let next_start = |id: i64| later.get(&id).copied().unwrap_or(gap.end).min(gap.end);
 
@@ -51,11 +52,14 @@ impl GapFiller {
         open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
         open.sort_by_key(|it| next_start(it.producer_id));
         let (mut batches, mut aborted) = (Vec::new(), AbortedList::default());
-        for (last_offset, producer) in (gap.start..).zip(open) {
+        let mut last_offset = gap.start;
+        for producer in open {
             let (producer_id, first_offset) = (producer.producer_id, producer.transaction_start?);
+            let entry = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
             // A later marker would also end the producer's next transaction.
             if last_offset >= next_start(producer_id) {
-                return None;
+                aborted.entries.push(AbortedTransaction { last_offset: gap.start, ..entry });
+                continue;
             }
             let marker =
                 EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
@@ -64,8 +68,10 @@ impl GapFiller {
             let mut marker = builder.leader_epoch(epoch).build().ok()?.to_vec();
             batch::set_base_offset(&mut marker, last_offset);
             batches.extend(marker);
-            aborted.entries.push(AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset });
+            aborted.entries.push(entry);
+            last_offset += 1;
         }
+        aborted.entries.sort_by_key(|it| it.last_offset);
         let mut index = IndexBuilder::new(gap.start);
         index.add(&batches).ok()?;
         // The older snapshot only makes a reader look for markers in more segments.

@@ -65,7 +65,7 @@ impl RemoteIndex {
         offsets.dedup_by(|entry, kept| entry.position - kept.position < INTERVAL);
         offsets.shrink_to_fit();
         let times = times.iter().copied().step_by((times.len() / (offsets.len() + 1)).max(1)).collect();
-        Ok(RemoteIndex { base_offset, offsets, times, aborted: txn_index::decode(aborted, base_offset)? })
+        Ok(RemoteIndex { base_offset, offsets, times, aborted: txn_index::decode_remote(aborted, base_offset)? })
     }
 
     /// The memory that it takes.

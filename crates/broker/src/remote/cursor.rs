@@ -90,7 +90,12 @@ impl<'c> Cursor<'c> {
             let end = open.piece.end.min(self.offsets.end);
             let header = if offset < end { open.header(remote, offset, waits).await? } else { None };
             let Some(header) = header.filter(|header| header.base_offset() < end) else {
+                // Without a marker, a consumer would also drop the producer's later records in the same response.
+                let may_lack_marker = open.piece.segment.has_aborted;
                 (self.offsets.start, self.open) = (end.max(offset), None);
+                if may_lack_marker && !batches.is_empty() {
+                    break;
+                }
                 continue;
             };
             if header.last_offset() >= offset {

@@ -191,8 +191,11 @@ impl Remote {
             cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
         let (next_offset, has_transactions) = (cursor.offsets.start, cursor.has_transactions);
         drop(cursor);
+        // A transaction without a marker may have ended before the first batch.
+        let first =
+            Batches::stored(&batches).next().and_then(Result::ok).map_or(start, |it| it.base_offset().max(start));
         let aborted = match has_transactions && request.isolation == Isolation::Committed {
-            true => self.aborted(partition, &chain, start..next_offset, waits).await?.for_fetch(),
+            true => self.aborted(partition, &chain, first..next_offset, waits).await?.for_fetch(),
             false => Vec::new(),
         };
         self.throttles.remote_fetch.record(batches.len(), false, self.logs.clock.monotonic());

@@ -115,7 +115,7 @@ pub(super) async fn filler(
         size: batches.len() as u32,
         max_timestamp: before.max_timestamp,
         epochs: epochs_within(&history, gap),
-        has_aborted: !batches.is_empty(),
+        has_aborted: !indexes[4].is_empty(),
         ..Segment::default()
     };
     let mut checksums = ChunkChecksums::default();

@@ -71,7 +71,7 @@ impl Survey {
                 let (Some(name), inventory) = (result?, &mut self.partitions[*index]) else { continue };
                 inventory.segments.retain(|it| it.id != segment.id);
                 self.unreadable.push(name);
-                self.unreadable.extend(check_last_segment(store, inventory).await?);
+                self.unreadable.extend(check_indexes(store, inventory).await?);
             }
         }
         Ok(count - all.len())
@@ -189,20 +189,28 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
             }
         }
     }
-    corrupt.extend(check_last_segment(store, inventory).await?);
+    corrupt.extend(check_indexes(store, inventory).await?);
     Ok(corrupt)
 }
 
-/// The log starts with the epochs and producers in the last segment's indexes. Returns the names of corrupt ones.
-async fn check_last_segment(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
-    let mut corrupt = Vec::new();
-    while let Some(last) = inventory.plan().last_segment {
-        let path = inventory.segments[last].path(&inventory.id);
+/// Drops the segments whose indexes are needed and corrupt, and returns those objects' names. The log starts with the
+/// epochs and producers of the last segment, and a gap is filled from those on both sides.
+async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
+    let (mut corrupt, mut intact) = (Vec::new(), Vec::new());
+    loop {
+        let (plan, segments) = (inventory.plan(), &inventory.segments);
+        let borders = |it: &Segment| {
+            plan.gaps.iter().any(|gap| gap.start > plan.offsets.start && (it.end == gap.start || it.start == gap.end))
+        };
+        let needed: Vec<_> =
+            plan.last_segment.into_iter().chain((0..segments.len()).filter(|it| borders(&segments[*it]))).collect();
+        let Some(index) = needed.into_iter().find(|it| !intact.contains(&segments[*it].id)) else { return Ok(corrupt) };
+        let (id, path) = (segments[index].id, segments[index].path(&inventory.id));
         if objects::if_readable(read_indexes(store, &path).await)?.is_some() {
-            break;
+            intact.push(id);
+        } else {
+            corrupt.push(format!("{path}{INDEXES_SUFFIX}"));
+            inventory.segments.remove(index);
         }
-        corrupt.push(format!("{path}{INDEXES_SUFFIX}"));
-        inventory.segments.remove(last);
     }
-    Ok(corrupt)
 }

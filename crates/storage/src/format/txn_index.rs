@@ -37,6 +37,16 @@ pub(crate) fn decode(content: &[u8], base_offset: i64) -> Result<Vec<AbortedTran
     broken.map_or(Ok(entries), Err)
 }
 
+/// Like [`decode`], for a remote segment. The entries of a `GapFiller` can share their last offset.
+pub(crate) fn decode_remote(content: &[u8], mut base_offset: i64) -> Result<Vec<AbortedTransaction>, String> {
+    let mut entries = Vec::with_capacity(content.len() / ENTRY_LENGTH);
+    for bytes in content.chunks_exact(ENTRY_LENGTH) {
+        entries.extend(decode(bytes, base_offset)?);
+        base_offset = entries.last().map_or(base_offset, |it: &AbortedTransaction| it.last_offset);
+    }
+    Ok(entries)
+}
+
 /// The entries before the first that cannot be one, and what is wrong with that.
 pub(crate) fn decode_until_broken(content: &[u8], base_offset: i64) -> (Vec<AbortedTransaction>, Option<String>) {
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(content.len() / ENTRY_LENGTH);

@@ -122,6 +122,55 @@ fn consumers_pass_an_accepted_gap_and_get_no_aborted_record() {
     (0..3).for_each(pass_a_gap);
 }
 
+/// The lost segment has one marker, and any of four transactions may have ended there.
+#[test]
+fn consumers_and_compaction_pass_a_gap_with_fewer_offsets_than_transactions() {
+    let mut shape = with_store(shape(1));
+    shape.settings.push(("transaction.partition.verification.enable", "false"));
+    let mut world = cluster(&shape, &[A], &[("remote.storage.enable", "true")]);
+    put(&mut world, "plain", Some("value"));
+    (0..4).for_each(|it| transact(&mut world, it, Ok(("plain", "undecided"))));
+    world.roll(A);
+    transact(&mut world, 3, Err(false));
+    world.roll(A);
+    (0..3).for_each(|it| transact(&mut world, it, Err(true)));
+    for (producer, key) in [(0, "0"), (1, "1"), (2, "aborted"), (2, "2"), (3, "3")] {
+        transact(&mut world, producer, Ok((key, "value")));
+        transact(&mut world, producer, Err(key != "aborted"));
+    }
+    world.roll(A);
+    world.run_for(12_000);
+    world.bucket.objects().keys().filter(|it| it.contains("000005-")).for_each(|it| world.bucket.remove(it));
+    let mut restored = world.restored_as(&world.shape, "second", true);
+    restored.settle();
+    assert!(!dry_run(&mut restored, None).unwrap().has_loss());
+    // The second read is from the cache, so one response could span all segments.
+    for (policy, uncommitted) in [("delete", 10), ("delete", 10), ("compact", 5)] {
+        restored.alter_topic(TOPIC, &[("cleanup.policy", policy)]);
+        restored.run_for(6_000);
+        let expected = ["plain", "0", "1", "2", "3"].map(|key| (key.to_owned(), Some("value".to_owned())));
+        assert_eq!((committed(&mut restored), restored.values().len()), (expected.to_vec(), uncommitted));
+    }
+}
+
+#[test]
+fn gap_includes_an_unverified_neighbour_with_corrupt_indexes() {
+    let mut world = diskless(&[("remote.storage.enable", "true")]);
+    for value in ["lost", "corrupt", "intact", "local"] {
+        world.roll(A);
+        world.write(A, value);
+    }
+    world.run_for(12_000);
+    for name in world.bucket.objects().keys().filter(|it| it.ends_with(tiering::INDEXES_SUFFIX)) {
+        if name.contains("000001-") {
+            world.bucket.remove(name);
+        } else if name.contains("000002-") {
+            world.bucket.insert(name, Bytes::new());
+        }
+    }
+    assert_eq!(dry_run(&mut world, Some(0)).unwrap().partitions[0].gaps.first(), Some(&(1..3)));
+}
+
 #[test]
 #[ignore = "takes half a minute"]
 fn consumers_pass_many_accepted_gaps() {
@@ -189,6 +238,13 @@ fn old_disk_that_is_mounted_again_does_not_replace_the_records_after_a_rebuild()
     world.forget_disk(A);
     world.machines[A as usize - 1].simulated = old;
     world.invariants.corrupt_brokers().insert(A);
+    // The broker restarts again before it can read the bucket.
+    world.bucket.set_available(false);
+    world.restart(A);
+    world.wait_for("no election", WAIT_MS, |it| it.registration().leader == A);
+    world.run_for(2_000);
+    world.stop(A);
+    world.bucket.set_available(true);
     world.restart(A);
     assert_eq!(world.values(), ["common", "on the new disk"]);
 }

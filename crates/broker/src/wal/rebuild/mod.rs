@@ -77,6 +77,15 @@ impl Rebuilds {
         self.unfinished.lock().contains(&partition.remote_key())
     }
 
+    /// Writes the file, with these further partitions.
+    fn record(&self, more: Vec<Key>) -> Result<(), Failure> {
+        let mut unfinished = self.unfinished.lock();
+        unfinished.extend(more);
+        let text: String = unfinished.iter().map(|(id, number)| format!("{id} {number}\n")).collect();
+        let written = self.disk.write_durably(&self.path, text.as_bytes());
+        written.map_err(|error| Failure::Local(format!("cannot write {}: {error}", self.path.display())))
+    }
+
     /// Lets the replica lead, unless the metadata has changed its role since.
     fn finish(&self, elected: &Elected) {
         let (mut pending, key) = (self.pending.lock(), elected.partition.remote_key());
@@ -93,13 +102,15 @@ impl Rebuilds {
 }
 
 impl Wal {
-    /// The only replica is outdated if its old disk is mounted again after a rebuild on another one.
+    /// The only replica is outdated if its old disk is mounted again after a rebuild on another one. Once the
+    /// controller has assigned it to this disk, only the file shows that.
     pub(crate) fn note_opened(&self, partition: &Partition, place: Place) {
         if partition.log().is_tiered()
             && !(place.has_other_replicas || place.is_new || place.assigned.is_reserved())
             && !self.logs.directories.ids_where(false).contains(&place.assigned)
+            && let Err(error) = self.rebuilds.record(vec![partition.remote_key()])
         {
-            self.rebuilds.unfinished.lock().insert(partition.remote_key());
+            tracing::error!(%partition, %error, "do not restart this broker before it has rebuilt the partition");
         }
     }
 
@@ -154,16 +165,8 @@ impl Wal {
         }
     }
 
-    /// Writes the file, with these further partitions.
-    async fn record_unfinished(&self, more: Vec<Key>) -> Result<(), Failure> {
-        let Rebuilds { unfinished, disk, path, .. } = &self.rebuilds;
-        unfinished.lock().extend(more);
-        let text: String = unfinished.lock().iter().map(|(id, number)| format!("{id} {number}\n")).collect();
-        let (disk, path) = (disk.clone(), path.clone());
-        self.blocking(move || {
-            let written = disk.write_durably(&path, text.as_bytes());
-            written.map_err(|error| Failure::Local(format!("cannot write {}: {error}", path.display())))
-        })
-        .await
+    async fn record_unfinished(self: &Arc<Self>, more: Vec<Key>) -> Result<(), Failure> {
+        let wal = self.clone();
+        self.blocking(move || wal.rebuilds.record(more)).await
     }
 }

@@ -38,7 +38,11 @@ impl SeenTransactions {
 
     /// The walk has come to this batch. True: as far as transactions are concerned, all of it may go.
     pub(super) fn meet(&mut self, batch: &BatchView<'_>) -> Result<bool, StorageError> {
-        self.begin_up_to(batch.last_offset());
+        self.begin_up_to(batch);
+        // A transaction that a `GapFiller` aborts may have no marker.
+        if self.aborted.get(&batch.producer_id()).is_some_and(|it| it.0.last_offset < batch.base_offset()) {
+            self.aborted.remove(&batch.producer_id());
+        }
         if batch.is_control() {
             let is_held = self.held.remove(&batch.producer_id()) || crate::producers::is_reset(batch.header());
             return Ok(self.meet_control(batch)? && !is_held);
@@ -73,9 +77,12 @@ impl SeenTransactions {
         })
     }
 
-    fn begin_up_to(&mut self, offset: i64) {
-        while let Some(transaction) = self.ahead.pop_front_if(|next| next.first_offset <= offset) {
-            self.aborted.entry(transaction.producer_id).or_insert((transaction, false));
+    fn begin_up_to(&mut self, batch: &BatchView<'_>) {
+        while let Some(transaction) = self.ahead.pop_front_if(|next| next.first_offset <= batch.last_offset()) {
+            let begun = self.aborted.entry(transaction.producer_id).or_insert((transaction, false));
+            if begun.0.last_offset < batch.base_offset().max(transaction.first_offset + 1) {
+                *begun = (transaction, false);
+            }
         }
     }
 
