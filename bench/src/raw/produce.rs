@@ -103,7 +103,9 @@ impl ProduceFrames {
             }],
             ..Default::default()
         };
-        let frame = request_frame(0, Some(CLIENT_ID), VERSION, &request)?.into_bytes()?;
+        // Other clients cannot write to internal topics.
+        let client_id = if topic.starts_with("__") { "__admin_client" } else { CLIENT_ID };
+        let frame = request_frame(0, Some(client_id), VERSION, &request)?.into_bytes()?;
         let slots = (WRITE_SIZE / frame.len()).clamp(1, depth.max(1));
         let bytes = frame.repeat(slots);
         Ok(ProduceFrames {

@@ -9,6 +9,7 @@
 //! The driver takes its three queues in that order, so that administrative load cannot cause an election or a fencing.
 
 pub(crate) mod bootstrap;
+pub(crate) mod catalog_topic;
 pub(crate) mod checkpoint;
 mod controller;
 #[cfg(test)]

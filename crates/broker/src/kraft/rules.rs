@@ -11,6 +11,7 @@ use security::jaas::LoginModule;
 use security::sasl::Mechanism;
 use types::{ErrorCode, Str};
 
+use super::catalog_topic::{self, CATALOG_TOPIC};
 use crate::live_config::{LiveConfig, in_file};
 use crate::telemetry::Subscription;
 
@@ -142,6 +143,9 @@ impl ConfigRules for KeyTable {
         }
         let implied = config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
             .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        if resource.name == CATALOG_TOPIC {
+            return catalog_topic::check_configs(present, configs, &self.settings);
+        }
         Ok(implied.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
     }
 

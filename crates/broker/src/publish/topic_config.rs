@@ -9,6 +9,7 @@ use metadata::{ClusterImage, ConfigResource};
 use storage::{LogMemory, LogOptions};
 use types::NodeId;
 
+use crate::kraft::catalog_topic::{self, CATALOG_TOPIC};
 use crate::live_config::{LiveConfig, set_for};
 use crate::partition::{Partition, TierRules, TopicRules};
 
@@ -60,7 +61,10 @@ impl TopicConfig {
         memory: &LogMemory,
     ) -> TopicConfig {
         let layers = live.layers(settings);
-        let set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
+        let mut set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
+        if topic == CATALOG_TOPIC {
+            catalog_topic::override_configs(&mut set, settings);
+        }
         let options = TopicOptions::resolve(&set, |name| layers.value(name));
         // As the table of keys has checked them.
         let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());

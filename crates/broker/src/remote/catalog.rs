@@ -11,10 +11,8 @@ use parking_lot::Mutex;
 use tiering::{Catalog, Event, PartitionCatalog, PartitionId, PartitionKey, Segment, State};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset, Uuid};
 
-use super::{Remote, RemoteError};
+use super::{CATALOG_TOPIC, Remote, RemoteError};
 use crate::tasks::{self, Watched};
-
-pub(crate) const CATALOG_TOPIC: &str = "__remote_log_metadata";
 
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The segments whose records share a batch.
@@ -35,6 +33,7 @@ pub(crate) struct SharedCatalog {
 struct Topic {
     id: Uuid,
     shards: Vec<Shard>,
+    reset_count: u64,
 }
 
 /// What was read of one partition of the topic.
@@ -108,12 +107,18 @@ impl SharedCatalog {
         let shards = tasks::block_in_place(|| {
             (0..partitions as i32).map(|number| restore(number).unwrap_or_default()).collect()
         });
-        *self.topic.lock() = Topic { id, shards };
+        let mut topic = self.topic.lock();
+        *topic = Topic { id, shards, reset_count: topic.reset_count + 1 };
+    }
+
+    /// Rises whenever the catalog may have lost records.
+    pub(crate) fn reset_count(&self) -> u64 {
+        self.topic.lock().reset_count
     }
 
     /// A snapshot of one partition of the topic, if one is due.
     pub(super) fn take_snapshot(&self, number: i32) -> Option<Vec<u8>> {
-        let Topic { id, shards } = &mut *self.topic.lock();
+        let Topic { id, shards, .. } = &mut *self.topic.lock();
         let shard = shards.get_mut(number as usize).filter(|it| it.is_loaded)?;
         let surplus = usize::try_from(shard.next_offset - shard.snapshot_offset - MIN_SNAPSHOT_RECORDS).ok()?;
         if surplus < 4 * shard.catalog.partitions().map(|it| it.all().len()).sum::<usize>() {
@@ -132,7 +137,9 @@ impl SharedCatalog {
 
     /// Forgets one partition of the topic, and reads it again from this offset.
     pub(super) fn reset(&self, number: i32, next_offset: Offset) {
-        if let Some(shard) = self.topic.lock().shards.get_mut(number as usize) {
+        let mut topic = self.topic.lock();
+        topic.reset_count += 1;
+        if let Some(shard) = topic.shards.get_mut(number as usize) {
             *shard = Shard { next_offset, ..Shard::default() };
         }
     }

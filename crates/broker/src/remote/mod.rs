@@ -16,7 +16,7 @@ mod objects;
 mod search;
 mod stats;
 
-pub(crate) use catalog::CATALOG_TOPIC;
+pub(crate) use crate::kraft::catalog_topic::CATALOG_TOPIC;
 pub(crate) use cursor::{Access, Cursor};
 
 use std::sync::{Arc, Weak};

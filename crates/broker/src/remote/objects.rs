@@ -179,19 +179,26 @@ impl Remote {
         Ok(StartState { offset: segment.end, epochs: epochs.to_vec(), producers: producers.to_vec() })
     }
 
-    /// The segments of a partition that have all their objects in the store.
-    pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<Segment>>, RemoteError> {
+    /// The paths of a partition's segments that have all their objects in the store.
+    pub(crate) async fn list_paths(&self, partition: &PartitionId) -> Result<BTreeSet<String>, RemoteError> {
+        let _permit = self.checks.acquire().await;
         let names: BTreeSet<String> =
             self.store.list(&partition.directory()).await?.into_iter().map(|it| it.name).collect();
         let mut paths: BTreeSet<&str> = names.iter().filter_map(|name| name.strip_suffix(MANIFEST_SUFFIX)).collect();
         paths.retain(|path| {
             [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| names.contains(&format!("{path}{suffix}")))
         });
+        Ok(paths.into_iter().map(str::to_owned).collect())
+    }
+
+    /// The segments with those paths.
+    pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<Segment>>, RemoteError> {
+        let mut paths = self.list_paths(partition).await?;
         let mut segments = self.catalog.segments(partition.key()).unwrap_or_default();
         segments.retain(|segment| paths.remove(segment.path(partition).as_str()));
         for paths in Vec::from_iter(paths).chunks(MAX_PARALLEL) {
             let mut reads = Vec::new();
-            for &path in paths {
+            for path in paths {
                 reads.push(download(move || self.read_manifest(path)));
             }
             for manifest in tasks::join_all(reads).await {

@@ -38,7 +38,8 @@ impl Leader<'_> {
             true => catalog.garbage(&chain),
             false => catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect(),
         };
-        let garbage = self.remote.catalog.with(self.id.key(), garbage)?.unwrap_or_default();
+        let mut garbage = self.remote.catalog.with(self.id.key(), garbage)?.unwrap_or_default();
+        garbage.retain(|(segment, event)| !matches!(event, Event::CopyAborted) || self.can_abort(&chain, segment));
         self.check()?;
         if garbage.is_empty() {
             return Ok(false);
@@ -70,6 +71,7 @@ impl Leader<'_> {
         if tasks::now() < self.next_gap_search {
             return Err(RemoteError::Gap(gap));
         }
+        let resets = self.remote.catalog.reset_count();
         self.remote.owner().await?;
         self.remote.catch_up(self.id.key()).await?;
         let (mut stored, chain) = (self.remote.list_segments(&self.id).await?, self.chain()?);
@@ -82,6 +84,10 @@ impl Leader<'_> {
             self.remote.register(&self.id, &stored).await?;
         }
         let first = self.chain()?.pieces().first().map_or(local_start, |piece| piece.start);
+        // A catalog that has lost records again says nothing about the store.
+        if self.remote.catalog.reset_count() != resets {
+            return Err(RemoteError::Outdated);
+        }
         self.move_start(first.min(local_start)).await?;
         let Some(gap) = gap_in(&*self.chain()?) else { return Ok(true) };
         self.next_gap_search = tasks::now() + GAP_SEARCH_INTERVAL;

@@ -31,6 +31,8 @@ pub(super) struct Leader<'m> {
     pub(super) failed_copy: Option<Box<Draft>>,
     /// The end of the last segment that this leader has copied.
     pub(super) copied_end: Offset,
+    /// The catalog's reset count when it was last compared with the store.
+    pub(super) reconciled_at: Option<u64>,
     pub(super) next_gap_search: Instant,
     pub(super) next_repair: Instant,
     pub(super) next_compaction: Instant,
@@ -65,6 +67,7 @@ impl<'m> Leader<'m> {
             epoch,
             failed_copy: None,
             copied_end: 0,
+            reconciled_at: None,
             next_gap_search: now,
             next_repair: now,
             next_compaction: now,

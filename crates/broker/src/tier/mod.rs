@@ -4,6 +4,7 @@
 //! |---|---|
 //! | every replica | deletes local segments that the store has (`local`) |
 //! | leader | copies closed segments (`copy`), applies retention (`expire`), compacts (`clean`) |
+//! | new leader | compares the catalog with the store (`reconcile`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
 //! | leader of a partition of the catalog | deletes the segments of deleted topics (`deleted`) |
 
@@ -13,6 +14,7 @@ mod deleted;
 mod expire;
 mod leader;
 mod local;
+mod reconcile;
 pub(crate) mod start;
 
 use std::collections::BTreeMap;
@@ -170,6 +172,7 @@ impl Manager {
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
         if let Some(leader) = leader {
+            steps.push(Box::pin(leader.reconcile()).await);
             steps.push(Box::pin(leader.close_gap()).await);
             steps.push(Box::pin(leader.copy()).await);
             steps.push(Box::pin(leader.expire()).await);

@@ -175,12 +175,12 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
         check_value(name, value)?;
         configs.insert(name.clone(), value.clone());
     }
+    let resource = ConfigResource::topic(&topic.name);
     if !configs.is_empty() {
-        let resource = ConfigResource::topic(&topic.name);
         draft.options().configs.check(&resource, &configs)?;
-        for (name, value) in draft.options().configs.check_transition(&resource, &Configs::new(), &configs)? {
-            configs.insert(name, value);
-        }
+    }
+    for (name, value) in draft.options().configs.check_transition(&resource, &Configs::new(), &configs)? {
+        configs.insert(name, value);
     }
     for (name, value) in &configs {
         draft.options().configs.check_new(ResourceType::TOPIC, name, value)?;

@@ -13,6 +13,7 @@ use types::{ErrorCode, NO_OFFSET, TopicPartition};
 use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
+use crate::kraft::catalog_topic::CATALOG_TOPIC;
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::request::Context;
@@ -27,7 +28,9 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
             let partition = found.as_ref().and_then(|topic| topic.partition(asked.partition_index));
             let result = match partition {
                 _ if !allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                _ if types::is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
+                _ if types::is_internal(&topic.name) || topic.name == CATALOG_TOPIC => {
+                    Err(ErrorCode::InvalidTopicException)
+                }
                 None => Err(context.node.why_missing(&topic.name, asked.partition_index)),
                 Some(partition) => {
                     let result = partition.delete_records(asked.offset);

@@ -22,11 +22,10 @@ use wire::{ProduceRequest, ProduceResponse, Records};
 
 use super::leader_hints;
 use super::produce_transaction::{self, Verified};
+use crate::kraft::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
 use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
 use crate::request::{Context, Outcome};
 
-/// Kafka's own tools use this client id where they may write to internal topics.
-const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// zstd came with this version.
 const ZSTD_SINCE: i16 = 7;
 
@@ -290,7 +289,9 @@ fn door(context: &Context, topic: &TopicData, acks: i16) -> Door {
             ErrorCode::TopicAuthorizationFailed
         });
     }
-    if types::is_internal(name) && context.client_id() != ADMIN_CLIENT_ID {
+    if types::is_internal(name) && context.client_id() != ADMIN_CLIENT_ID
+        || name == CATALOG_TOPIC && !catalog_topic::may_produce(context.client_id())
+    {
         return Err(ErrorCode::InvalidTopicException);
     }
     let topic = found.ok_or(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition })?;

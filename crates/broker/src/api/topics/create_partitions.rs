@@ -12,6 +12,7 @@ use types::{ErrorCode, Str};
 use wire::create_partitions_response::Result as Told;
 use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
 
+use crate::kraft::catalog_topic::CATALOG_TOPIC;
 use crate::request::Mutations;
 use crate::request::{Context, Outcome};
 
@@ -37,7 +38,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
         .map(|(topic, &additional)| {
             if count[&topic.name] > 1 {
                 Some((ErrorCode::InvalidRequest, "the topic appears more than once in the request"))
-            } else if types::is_internal(&topic.name) {
+            } else if types::is_internal(&topic.name) || topic.name == CATALOG_TOPIC {
                 Some((
                     ErrorCode::InvalidTopicException,
                     "the partition count of an internal topic cannot change, because it determines which partition \

@@ -12,6 +12,7 @@ use types::{ErrorCode, Str, Uuid};
 use wire::delete_topics_response::Response;
 use wire::{DeleteTopicsRequest, DeleteTopicsResponse};
 
+use crate::kraft::catalog_topic::{self, CATALOG_TOPIC};
 use crate::request::Mutations;
 use crate::request::{Context, Outcome};
 
@@ -31,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let may_delete_all = context.would_allow(Operation::Delete, Resource::CLUSTER);
     for selector in selectors {
-        let refused = refusal(&context, &selector, may_delete_all).map(|code| (code, None));
+        let refused = refusal(&context, &selector, may_delete_all);
         let refused = refused.or_else(|| {
             let exceeded = mutations.take(partitions(&context, &selector)).err();
             exceeded.map(|(code, message)| (code, Some(message.into())))
@@ -87,14 +88,18 @@ fn partitions(context: &Context, selector: &TopicSelector) -> usize {
     topic.map_or(0, |topic| topic.partitions.len())
 }
 
-fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) -> Option<ErrorCode> {
+fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) -> Option<(ErrorCode, Option<Str>)> {
     let image = context.node.cluster.image();
     let name = match &selector.name {
         Some(name) => name,
         None => &image.topic_by_id(selector.topic_id)?.name,
     };
     let is_allowed = may_delete_all || context.allows(Operation::Delete, Resource::topic(name));
-    (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
+    if !is_allowed {
+        return Some((ErrorCode::TopicAuthorizationFailed, None));
+    }
+    let reason = (name == CATALOG_TOPIC).then(|| catalog_topic::why_needed(&image, context.client_id())).flatten()?;
+    Some((ErrorCode::PolicyViolation, Some(reason.into())))
 }
 
 fn told(name: Option<Str>, topic_id: Uuid, code: ErrorCode, message: Option<Str>) -> Response {

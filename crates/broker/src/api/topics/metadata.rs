@@ -20,6 +20,7 @@ use super::auto_create::auto_create;
 use super::listed_brokers::listed_brokers;
 use super::placement;
 use crate::api::once::once;
+use crate::kraft::catalog_topic::CATALOG_TOPIC;
 
 use crate::request::Context;
 use crate::request::Mutations;
@@ -94,7 +95,7 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
     {
         return refused(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
-    if types::is_internal(name) && name != CONSUMER_OFFSETS {
+    if types::is_internal(name) && name != CONSUMER_OFFSETS || name == CATALOG_TOPIC {
         return refused(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
     }
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;

@@ -10,6 +10,7 @@
 //! | T6 | an empty leader continues after the segments in the store, and deletes none |
 //! | T7 | a cluster that does not own the store neither writes nor deletes segments |
 
+mod catalog;
 mod compaction;
 pub(super) mod scenarios;
 

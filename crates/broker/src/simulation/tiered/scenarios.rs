@@ -144,7 +144,7 @@ fn list(world: &mut World, timestamp: i64) -> Offset {
 
 fn delete_topic(world: &mut World, name: &str) {
     let (mut client, request) = (
-        world.client("admin"),
+        world.client(crate::kraft::catalog_topic::ADMIN_CLIENT_ID),
         DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 5_000, ..Default::default() },
     );
     world.complete(async move { while client.ask(5, &request).await.is_err() {} });
@@ -314,9 +314,12 @@ fn topic_that_is_deleted_without_its_leader_leaves_no_objects() {
 #[test]
 fn lost_catalog_is_rebuilt_from_the_store() {
     let mut world = tiered(&[A, B]);
+    let id = |world: &World| world.machine(A).node().unwrap().cluster.image().topic_id(CATALOG_TOPIC);
+    let before = id(&world);
     delete_topic(&mut world, CATALOG_TOPIC);
     world.run_for(500);
     assert_eq!(world.values(), ["a", "b", "c"], "T4");
+    assert_ne!(id(&world), before);
 }
 
 #[test]
