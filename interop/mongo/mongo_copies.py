@@ -18,9 +18,11 @@ from pathlib import Path
 from typing import Any
 
 from pymongo.errors import PyMongoError
-from servers import HERE, CheckError, Node, Worker, wait_for
-from topics import Reader, create_topic, expect
+from servers import HERE, Node, Worker, wait_for
+from topics import create_topic, expect
 
+from mongo_edges import EDGES, LONG_EDGES
+from mongo_rig import BYTES, COPY, EVENTS, SEED, Rig
 from mongo_server import (
     COMMON,
     DEPRECATED,
@@ -29,7 +31,6 @@ from mongo_server import (
     STRINGS,
     Generator,
     Mongod,
-    ReplicaSet,
     connect,
     offset,
     raw,
@@ -38,59 +39,10 @@ from mongo_server import (
 )
 
 IS_LONG = os.environ.get("LONG") == "true"
-SEED = int(os.environ.get("SEED") or 1)
 SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
 SETTINGS = {**STRINGS, **SESSIONS, **{f"consumer.{key}": value for key, value in SESSIONS.items()},
             "consumer.isolation.level": "read_committed", "offset.flush.interval.ms": 300,
             "vltava.task.restart.backoff.ms": 200, "vltava.task.restart.backoff.max.ms": 1000}
-BYTES = {f"{part}.converter": "ByteArrayConverter" for part in ("key", "value")}
-EVENTS = {"change.data.capture.handler": f"{PACKAGE}.sink.cdc.mongodb.ChangeStreamHandler"}
-COPY = {"startup.mode": "copy_existing"}
-
-
-class Rig:
-    def __init__(self, node: Node, mongo: ReplicaSet, worker: Worker) -> None:
-        self.node, self.mongo, self.worker = node, mongo, worker
-
-    def source(self, name: str, collection: str, keys: dict[str, Any]) -> None:
-        """Captures a collection of the database `shop` into the topic `name`."""
-        create_topic(self.node, name)
-        topic = {"topic.namespace.map": json.dumps({"*": name})}
-        self.worker.create(name, self.mongo.connector("Source", "shop", collection) | topic | keys)
-        wait_for(f"the first offset of {name}", lambda: offset(self.worker, name))
-
-    def sink(self, name: str, keys: dict[str, Any]) -> None:
-        """Writes the topic `name` to that collection of the database `copy`."""
-        self.worker.create(f"{name}-sink", self.mongo.connector("Sink", "copy") | {"topics": name} | keys)
-
-    def status(self, name: str) -> str:
-        return json.dumps(self.worker.call("GET", f"/connectors/{name}/status"))
-
-    def wait_for_copy(self, collection: str, name: str) -> None:
-        self.mongo.client.shop[collection].insert_one({"marks": "the end"})
-        expected = self.mongo.dump("shop", collection)
-        try:
-            wait_for(f"the copy {name}", lambda: self.mongo.dump("copy", name) == expected)
-        except CheckError as error:
-            different = set(expected) ^ set(self.mongo.dump("copy", name))
-            statuses = self.worker.call("GET", "/connectors?expand=status")
-            raise CheckError(f"{error}, seed {SEED}: {different!s:.2000} {statuses}") from None
-
-    def values(self, topic: str, count: int) -> list[bytes]:
-        with Reader(self.node, topic) as reader:
-            wait_for(f"{count} records in {topic}", lambda: len(reader.read()) >= count)
-            return [it.value or b"" for it in reader.read_to_end()]
-
-    @contextlib.contextmanager
-    def failing(self, command: str, mode: object, **data: object) -> Iterator[None]:
-        """Makes the server fail a command of the connectors."""
-        admin = self.mongo.client.admin
-        data |= {"failCommands": [command], "appName": "vltava-connect"}
-        admin.command("configureFailPoint", "failCommand", mode=mode, data=data)
-        try:
-            yield
-        finally:
-            admin.command("configureFailPoint", "failCommand", mode="off")
 
 
 @contextlib.contextmanager
@@ -309,10 +261,10 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
             expect("refused" in str(response.body), f"{name}: {response.body}")
 
 
-CHECKS = [copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
+CHECKS = [*EDGES, copy_equals_the_source_under_kills, interrupted_copy_reports_deletes, replayed_events_converge,
           stream_continues_after_a_drop, bad_records_stop_the_task_or_go_to_the_queue,
           record_changes_only_its_own_document, retry_does_not_duplicate_documents,
-          *([exactly_once_has_each_event_once, tls_and_passwords_are_checked] if IS_LONG else []),
+          *([exactly_once_has_each_event_once, tls_and_passwords_are_checked, *LONG_EDGES] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]
 
 

@@ -1,0 +1,150 @@
+"""Checks of unusual documents and configurations: the copy equals the source, or the task reports why it does not."""
+
+import json
+import time
+
+from servers import wait_for
+from topics import expect
+
+from mongo_rig import COPY, EVENTS, Rig
+from mongo_server import DEPRECATED, PACKAGE, offset, raw, replica_set, stop
+
+DOCUMENTS = {"publish.full.document.only": True}
+TOLERANT = {"errors.tolerance": "all"}
+
+
+def new_oplog_is_a_gap(rig: Rig) -> None:
+    """The offset is from before the initiation of the replica set, as after a restore."""
+    name = {"offset.partition.name": "restored"}
+    rig.source("restored", "restored", name)
+    stop(rig.worker, "restored")
+    # Cluster times of different replica sets compare only by their seconds.
+    seconds = rig.mongo.client.admin.command("hello")["operationTime"].time
+    wait_for("the next second", lambda: int(time.time()) > seconds)
+    with replica_set(rig.node.folder, "restored") as mongo:
+        mongo.client.shop.restored.insert_one({"_id": "next"})
+        rig.worker.call("PATCH", "/connectors/restored/config", {"connection.uri": mongo.uri})
+        rig.worker.call("PUT", "/connectors/restored/resume")
+        rig.wait_for_status("restored", "initiated after the token")
+        rig.worker.call("PATCH", "/connectors/restored/config", TOLERANT)
+        expect(b"next" in rig.values("restored", 1)[0], "the stream did not continue")
+        Rig(rig.node, mongo, rig.worker).source("early", "restored", {
+            "startup.mode": "timestamp", "startup.mode.timestamp.start.at.operation.time": 1000})
+        expect(b"next" in rig.values("early", 1)[0], "an early start is no gap")
+
+
+def changed_hosts_leave_no_gap(rig: Rig) -> None:
+    rig.source("hosts", "hosts", {})
+    stop(rig.worker, "hosts")
+    name = rig.worker.call("GET", "/connectors/hosts/offsets")["offsets"][0]["partition"]["ns"]
+    rig.mongo.client.shop.hosts.insert_one({"_id": "between"})
+    uri = rig.mongo.uri.replace("127.0.0.1", "localhost")
+    rig.worker.call("PATCH", "/connectors/hosts/config", {"connection.uri": uri})
+    rig.worker.call("PUT", "/connectors/hosts/resume")
+    rig.wait_for_status("hosts", name)
+    rig.worker.call("PATCH", "/connectors/hosts/config", {"offset.partition.name": name})
+    expect(b"between" in rig.values("hosts", 1)[0], "the stream did not resume")
+
+
+def collation_selects_the_same_in_copy_and_stream(rig: Rig) -> None:
+    caseless = {"locale": "en", "strength": 2}
+    rig.mongo.client.shop.create_collection("caseless", collation=caseless)
+    rig.mongo.client.shop.create_collection("view", viewOn="caseless", collation=caseless)
+    for name, operator, keys in [("cased", "$eq", {"collation": json.dumps(caseless)}), ("caseless", "$ne", {})]:
+        rig.mongo.client.shop[name].insert_one({"_id": 1, "s": "A"})
+        pipeline = json.dumps([{"$match": {"fullDocument.s": {operator: "a"}}}])
+        rig.source(name, name, COPY | DOCUMENTS | {"pipeline": pipeline} | keys)
+        rig.mongo.client.shop[name].insert_one({"_id": 2, "s": "A"})
+        found = {json.loads(it)["_id"] for it in rig.values(name, 2)}
+        expect(found == {1, 2}, f"{name} has {found}")
+    rig.source("view", "", COPY | {"pipeline": "[{$match: {}}]", "copy.existing.namespace.regex": "view"})
+    expect(len(rig.values("view", 2)) == 2, "the view was not copied")
+
+
+def unusual_documents_are_kept_or_reported(rig: Rig) -> None:
+    odd = rig.mongo.client.shop.odd
+    odd.insert_many([{"_id": 1, "list": [{"a.b": 1}, {"a": {"b": 2}}], "old": DEPRECATED},
+                     {"_id": raw(b"\x02s\0\x02\0\0\0\xff\0")}])
+    rig.source("odd", "odd", COPY | DOCUMENTS | TOLERANT | {
+        "output.format.value": "schema", "output.schema.infer.value": True, "value.converter": "JsonConverter"})
+    found = json.loads(rig.values("odd", 1)[0])["payload"]["list"]
+    expect([it["a.b"] for it in found] == [1, None], f"the list is {found}")
+    wait_for("the end of the copy", lambda: "copy" not in offset(rig.worker, "odd"))
+    odd.drop()
+    for text in ["DBPointer", "skipped_records", "dropped or renamed"]:
+        rig.wait_for_status("odd", text)
+
+
+def dotted_name_is_reported(rig: Rig) -> None:
+    dots = rig.mongo.client.shop.dots
+    for name, keys in [("dots", {}), ("expanded", {"change.stream.show.expanded.events": True})]:
+        rig.source(name, "dots", keys)
+        rig.sink(name, EVENTS)
+    dots.insert_one({"a": {"b": 1}, "padding": "x" * 300})
+    dots.update_one({}, {"$set": {"a.b": 2}})
+    dots.update_one({}, [{"$replaceWith": {"$setField": {"field": "a.b", "input": "$$ROOT", "value": 3}}}])
+    rig.wait_for_status("dots-sink", "read as a nested field")
+    rig.wait_for_status("expanded-sink", "name has a dot")
+    expect("nested field" not in rig.status("expanded-sink"), "a warning about a path that is not ambiguous")
+
+
+def wrong_sink_configuration_is_reported(rig: Rig) -> None:
+    rig.mongo.client.shop.wrong.insert_one({"_id": None, "tenant": 1, "home": {"city": "x"}})
+    rig.source("wrong", "wrong", COPY | DOCUMENTS)
+    partial = {"document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.PartialValueStrategy",
+               "value.projection.type": "AllowList", "document.id.strategy.overwrite.existing": True}
+    cases: list[tuple[str, dict[str, object], str]] = [
+        ("concern", {**TOLERANT, "connection.uri": f"{rig.mongo.uri}&w=99"}, "FailedToParse"),
+        ("namespace", {**TOLERANT, "collection": "a$b"}, "a$b"),
+        ("null", {}, "written to one document"),
+        ("partial", partial | {"value.projection.list": "tenant,home"}, "home.**")]
+    for name, keys, _ in cases:
+        rig.sink(name, keys | {"topics": "wrong"})
+    rig.sink("wrong", partial | {"value.projection.list": "tenant,home,home.**"})
+    for name, _, text in cases:
+        rig.wait_for_status(f"{name}-sink", text)
+    wait_for("the whole id", lambda: rig.mongo.client.copy.wrong.find_one({"_id.home.city": "x"}))
+
+
+def split_event_becomes_one_record(rig: Rig) -> None:
+    """The events would overflow the small oplog of the shared replica set."""
+    with replica_set(rig.node.folder, "large") as mongo:
+        rig = Rig(rig.node, mongo, rig.worker)
+        large = mongo.client.shop.create_collection("large", changeStreamPreAndPostImages={"enabled": True})
+        large.insert_one({"_id": 1, "n": 0, "text": "x" * 9_000_000})
+        schema = {"type": "record", "name": "n", "fields": [{"name": "n", "type": "int"}]}
+        rig.source("large", "large", COPY | DOCUMENTS | {
+            "pipeline": "[{$changeStreamSplitLargeEvent: {}}]", "change.stream.full.document.before.change": "required",
+            "publish.full.document.only.tombstone.on.delete": True, "output.format.value": "schema",
+            "output.schema.value": json.dumps(schema)})
+        rig.values("large", 1)
+        for number in [1, 2]:
+            large.replace_one({}, {"n": number, "text": "x" * (9_000_000 + number)})
+            found = rig.values("large", number + 1)
+            expect(found == [b"Struct{n=%d}" % it for it in range(number + 1)], f"the topic has {found}")
+            stop(rig.worker, "large")
+            rig.worker.call("PUT", "/connectors/large/resume")
+
+
+def stream_resumes_across_invalidations(rig: Rig) -> None:
+    """The tasks are stopped during each step."""
+    database = rig.mongo.client.moved
+    steps = [{"renameCollection": "moved.a", "to": "moved.b"},
+             {"renameCollection": "moved.b", "to": "moved.a", "dropTarget": True}, None, None]
+    scopes = {"one": "a", "whole": ""}
+    for name, collection in scopes.items():
+        rig.source(name, collection, DOCUMENTS | {"database": "moved", "batch.size": 1})
+    for number, step in enumerate(steps):
+        for name in scopes:
+            stop(rig.worker, name)
+        database.a.insert_one({"_id": number})
+        (database.client.admin if step else database).command(step or "dropDatabase")
+        for name in scopes:
+            rig.worker.call("PUT", f"/connectors/{name}/resume")
+            found = [json.loads(it)["_id"] for it in rig.values(name, number + 1)]
+            expect(found == list(range(number + 1)), f"{name} has {found}")
+
+
+EDGES = [changed_hosts_leave_no_gap, collation_selects_the_same_in_copy_and_stream,
+         unusual_documents_are_kept_or_reported, dotted_name_is_reported, wrong_sink_configuration_is_reported]
+LONG_EDGES = [new_oplog_is_a_gap, split_event_becomes_one_record, stream_resumes_across_invalidations]
