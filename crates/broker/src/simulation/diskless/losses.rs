@@ -19,6 +19,13 @@ fn dry_run(world: &mut World, verify_bytes: Option<u64>) -> Option<Restored> {
     world.prepare_restore(Restore { dry_run: true, verify_bytes, ..Restore::default() }).ok().map(|it| it.0)
 }
 
+/// With the same seed, new segments would get the ids of the old ones.
+fn restored_with_loss(world: &World) -> World {
+    let mut restored = world.restored_as(&Shape { seed: world.shape.seed + 1, ..world.shape.clone() }, "second", true);
+    restored.settle();
+    restored
+}
+
 fn flipped(bytes: &Bytes, position: usize) -> Bytes {
     let mut bytes = bytes.to_vec();
     bytes[position] ^= 1;
@@ -105,8 +112,7 @@ fn pass_a_gap(seed: u64) {
         world.bucket.insert(name, flipped(bytes, 9))
     }
     assert_eq!(dry_run(&mut world, None).unwrap().partitions[0].gaps.first(), Some(&(7..13)));
-    let mut restored = world.restored_as(&world.shape, "second", true);
-    restored.settle();
+    let mut restored = restored_with_loss(&world);
     for policy in ["delete", "compact"] {
         restored.alter_topic(TOPIC, &[("cleanup.policy", policy)]);
         restored.run_for(6_000);
@@ -141,8 +147,7 @@ fn consumers_and_compaction_pass_a_gap_with_fewer_offsets_than_transactions() {
     world.roll(A);
     world.run_for(12_000);
     world.bucket.objects().keys().filter(|it| it.contains("000005-")).for_each(|it| world.bucket.remove(it));
-    let mut restored = world.restored_as(&world.shape, "second", true);
-    restored.settle();
+    let mut restored = restored_with_loss(&world);
     assert!(!dry_run(&mut restored, None).unwrap().has_loss());
     // The second read is from the cache, so one response could span all segments.
     for (policy, uncommitted) in [("delete", 10), ("delete", 10), ("compact", 5)] {
