@@ -172,6 +172,8 @@ def positions(it: Pipeline) -> None:
             scenario(it)
         with contextlib.closing(Pipeline("anonymous", it.server, it.node, it.worker)) as other:
             invisible(other)
+        # With GTIDs, the server no longer sends anonymous transactions.
+        it.catch_up()
         it.stop()
         it.server.stop()
         it.server.command.pop()
