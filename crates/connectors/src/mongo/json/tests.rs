@@ -1,3 +1,5 @@
+//! Tests of the conversion between BSON and JSON.
+
 use mongodb::bson::{Bson, DateTime, doc};
 use runtime::Random;
 
