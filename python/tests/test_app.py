@@ -22,6 +22,13 @@ def new_app(kafka_broker, tmp_path):
     return lambda **options: vs.App("app", kafka_broker.bootstrap_servers, state_dir=tmp_path, **options)
 
 
+def wait_until(holds):
+    deadline = time.monotonic() + 120
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
 def test_failed_function_commits_nothing_twice(new_app, caplog):
     caplog.set_level(logging.INFO)
     app, errors = new_app(exactly_once=True), [KeyError("once")]
@@ -38,8 +45,7 @@ def test_failed_function_commits_nothing_twice(new_app, caplog):
     assert (vs.position(raised.value), app.state) == (("in", 0, 2), "failed")
     with app:
         app.wait_until_running()
-        while 3 not in app.store("rows").get("a", []):
-            time.sleep(0.01)
+        wait_until(lambda: 3 in app.store("rows").get("a", []))
         assert app.store("rows")["a"] == [1, 2, 3]
         assert app.locate_key("rows", "a").is_local
     assert app.metrics().processed > 0
@@ -86,8 +92,7 @@ def test_row_in_the_wrong_partition_is_reported(new_app, kafka_broker, caplog):
     app = new_app(check_partitions=False)
     app.stream("in").repartition("moved").join(app.table("rows"), vs.right())
     with app:
-        while app.metrics().processed < 10:
-            time.sleep(0.01)
+        wait_until(lambda: app.metrics().processed >= 10)
     assert caplog.text.count("a row is not in the partition of its key") == 1
 
 
@@ -107,6 +112,20 @@ def test_misplaced_record_stops_a_join_until_it_is_repartitioned(new_app, kafka_
     left.join(right, vs.right(), window=vs.join_window(3600, grace=3600), name="pairs").to("out")
     with app:
         assert len(kafka_broker.consume("out", 4)) == 4
+
+
+@pytest.mark.parametrize("skew, joined", [(0, [10, None, 50, None]), (10**9, [10, 10, 50, 50])])
+def test_deletion_does_not_overtake_a_backlog_or_delay_later_rows(new_app, kafka_broker, skew, joined):
+    for at, row in [(10, "10"), (30, None), (31, None), (50, "50"), (70, None)]:
+        kafka_broker.produce("rows", row, "a", timestamp=at + skew)
+    for at in (20, 40, 60, 80):
+        kafka_broker.produce("events", "1", "a", timestamp=at)
+    app = new_app()
+    app.stream("events").left_join(app.table("rows", timestamp=vs.col()), vs.right()).to("out")
+    with app:
+        assert [it.value and int(it.value) for it in kafka_broker.consume("out", 4)] == joined
+        wait_until(lambda: app.metrics().processed == 9)
+        assert app.metrics().tasks[0].stream_time == 80
 
 
 def test_start_reports_a_missing_topic(new_app):

@@ -157,7 +157,8 @@ class App:
     ) -> Table[TextKey, V]:
         """Reads a topic as a table, in which a null value deletes the row. The store's default name is the topic.
 
-        With `timestamp`, a deletion gets the stream time. In a versioned table it is an error, as its time is unknown.
+        With `timestamp`, a deletion waits until the joined inputs reach its record timestamp or the next row's time,
+        and gets the stream time. In a versioned table it is an error, as its time is unknown.
         """
         graph, options = self._graph, self._graph.store(store or topic)
         keys, values = self._formats(key, value, [topic])

@@ -74,6 +74,18 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
             })
         })
     }
+
+    fn has_row_times(&self) -> bool {
+        self.extract.is_some()
+    }
+
+    fn row_time(&self, record: &RecordRef<'_>) -> Option<i64> {
+        let (mut key, mut value) = (None, None);
+        record.key.and(record.value)?;
+        self.codecs.key.decode_into(record.key, &mut key).ok()?;
+        self.codecs.value.decode_into(record.value, &mut value).ok()?;
+        self.extract.as_ref()?(&key?, &value?).ok()
+    }
 }
 
 impl Topology {
@@ -91,8 +103,11 @@ impl Topology {
         self.read_table("table", topic, &options, self.read_codecs(topic, key, value), stored, None)
     }
 
-    /// Like [`table`](Topology::table), with the timestamps that `extract` returns. A tombstone gets the stream
-    /// time, and is an error in a versioned table. An error goes to the error handler.
+    /// Like [`table`](Topology::table), with the timestamps that `extract` returns. An error goes to the error
+    /// handler.
+    ///
+    /// A tombstone waits until the task's other inputs reach its record timestamp or the next row's time, and gets the
+    /// stream time. In a versioned table it is an error.
     pub fn table_with_timestamps<K: Data, V: Data>(
         &self,
         topic: &str,

@@ -18,6 +18,8 @@ pub(super) struct Input {
     pub queue: RecordQueue<i64>,
     /// The timestamp of the first record, once it is decoded.
     head_time: Option<i64>,
+    /// Present if tombstones have no time.
+    next_row: Option<NextRow>,
     /// The offset after the last record that was added.
     pub position: Option<i64>,
     /// The number of records that the consumer has not fetched, if it is known.
@@ -28,10 +30,19 @@ pub(super) struct Input {
     pub time: i64,
 }
 
+/// The result of the last search for the row after a tombstone.
+#[derive(Default)]
+struct NextRow {
+    /// The row's offset and time.
+    found: Option<(i64, i64)>,
+    /// The input's position at that search.
+    position: Option<i64>,
+}
+
 impl Input {
     pub fn new(topic: TopicId, source: Arc<dyn Source>) -> Input {
-        let queue = RecordQueue::default();
-        Input { topic, source, queue, head_time: None, position: None, lag: None, idle_since: None, time: -1 }
+        let (queue, next_row) = (RecordQueue::default(), source.has_row_times().then(NextRow::default));
+        Input { topic, source, queue, head_time: None, next_row, position: None, lag: None, idle_since: None, time: -1 }
     }
 
     /// The offset to commit: that of the first record that is not processed.
@@ -82,6 +93,20 @@ impl Input {
         Ok(None)
     }
 
+    /// Returns the time by which the first record is ordered among the inputs, if it is a tombstone without a time.
+    /// Its record timestamp may be on a later clock than the rows, and must not delay the next one.
+    #[inline(never)]
+    fn order_tombstone(&mut self, stream_time: i64) -> Option<i64> {
+        let next = self.next_row.as_mut()?;
+        let (offset, tombstone) = self.queue.front().filter(|(_, record)| record.value.is_none())?;
+        if next.found.map_or(next.position != self.position, |(at, _)| at < offset) {
+            next.found = self.queue.iter().find_map(|(at, record)| Some((at, self.source.row_time(&record)?)));
+            next.position = self.position;
+        }
+        self.head_time = Some(stream_time.max(0));
+        Some(next.found.map_or(tombstone.timestamp, |(_, time)| time.min(tombstone.timestamp)))
+    }
+
     /// Passes the first record, which is decoded, through the operators.
     #[inline]
     pub fn process_head(&mut self, cx: &mut Context) -> Flow {
@@ -117,7 +142,8 @@ pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usiz
         if let Some(pause) = input.decode_head(cx)? {
             return Ok(Err(pause));
         }
-        match input.head_time {
+        let order = if input.next_row.is_some() { input.order_tombstone(cx.stream_time) } else { None };
+        match order.or(input.head_time) {
             Some(time) if earliest.is_none_or(|(earliest, _)| time < earliest) => earliest = Some((time, index)),
             Some(_) => {}
             None => must_wait |= cx.config.max_idle_ms >= 0 && input.holds_back(cx.wall_clock, cx.config.max_idle_ms),
@@ -127,7 +153,7 @@ pub(super) fn choose(inputs: &mut [Input], cx: &mut Context) -> Flow<Result<usiz
         None => Err(Pause::Empty),
         Some(_) if must_wait => Err(Pause::OtherInput),
         Some((time, index)) => {
-            cx.stream_time = cx.stream_time.max(time);
+            cx.stream_time = cx.stream_time.max(inputs[index].head_time.unwrap_or(time));
             Ok(index)
         }
     })

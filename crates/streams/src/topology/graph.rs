@@ -44,6 +44,16 @@ pub(crate) trait Source: Send + Sync {
 
     /// Passes the record that was last decoded to the operators.
     fn forward(&self, cx: &mut Context, record: &RecordRef<'_>) -> Flow;
+
+    /// Whether timestamps come from rows, so that a tombstone has none.
+    fn has_row_times(&self) -> bool {
+        false
+    }
+
+    /// The timestamp in a row that is not yet decoded.
+    fn row_time(&self, _: &RecordRef<'_>) -> Option<i64> {
+        None
+    }
 }
 
 /// The events on which a task calls operators, apart from records.
