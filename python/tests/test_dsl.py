@@ -173,6 +173,15 @@ def test_negative_window_does_not_replace_the_first_one():
         TestDriver(app).send("in", "a", 1)
 
 
+def test_sum_of_long_numbers_may_be_short():
+    app = App("app")
+    app.table("in").group_by(lambda _: "all").agg("rows", total=agg.sum(), mean=agg.mean())
+    driver = TestDriver(app)
+    for key, text in [("a", "0.1" + "3" * 20), ("a", "0." + "3" * 20), ("b", "0." + "6" * 19 + "7")]:
+        driver.send("in", key, Decimal(text))
+    assert driver.store("rows")["all"] == {"total": 1, "mean": 0.5}
+
+
 def test_sum_accepts_long_fractions_among_floats():
     app = App("app")
     app.stream("in").group_by_key().agg("rows", value=agg.sum())

@@ -51,7 +51,7 @@ class _Named:
         self.format = graph.format(value, JSON)
         if not parts or not all(isinstance(part, Aggregation) for part in parts.values()):
             raise TypeError('agg() takes named aggregations, such as total=agg.sum("cents")')
-        self.parts = parts
+        self.parts = {name: (it._in_json or it) if self.format is JSON else it for name, it in parts.items()}
         # Windows pass tombstones to the aggregator.
         self.add = self.each(lambda _, part, state: when(col().is_null(), state, part._apply(part._add, state)))
         self.merge = self.each(lambda name, part, state: part._combine(state, col().get(name)))

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import decimal
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from . import _native
 from ._expr import Expr, _operation, col, lit, when
+from ._serde import Json
 
 __all__ = ["Aggregation", "collect", "count", "first", "last", "max", "mean", "min", "sum"]
 
@@ -20,23 +21,32 @@ _Step = Callable[[Expr, Expr], Expr]
 _EXACT = decimal.Context(prec=1000, traps=[decimal.Inexact, decimal.InvalidOperation])
 
 
-def _total(a: Any, b: Any, sign: int) -> Any:
+def _as_json(number: Any) -> Any:
+    """The number as JSON returns it."""
+    return Json().decode(str(number).encode())
+
+
+def _total(a: Any, b: Any, sign: int, is_json: bool) -> Any:
     """JSON numbers can be a mix of floats and decimals, which Python does not add. A decimal keeps its digits."""
     if {type(a), type(b)} == {float, decimal.Decimal}:
         if not (_native.fits_float(str(a)) and _native.fits_float(str(b))):
-            exact = _total(decimal.Decimal(str(a)), decimal.Decimal(str(b)), sign)
-            return float(exact) if decimal.Decimal(str(float(exact))) == exact else exact
+            return _as_json(_total(decimal.Decimal(str(a)), decimal.Decimal(str(b)), sign, False))
         a, b = float(a), float(b)
     with decimal.localcontext(_EXACT):
-        return a + b if sign > 0 else a - b
+        total = a + b if sign > 0 else a - b
+    # The sum of long JSON numbers can be short. The short decimals of a model must not become floats.
+    is_decimal = is_json and isinstance(total, decimal.Decimal)
+    return _as_json(total) if is_decimal and all(type(_as_json(it)) is type(it) for it in (a, b)) else total
 
 
-def _plus(total: Expr, value: Expr) -> Expr:
-    return _operation("add", lambda a, b: _total(a, b, 1), total, value)
+def _summing(build: Callable[[_Step, _Step], Aggregation]) -> Aggregation:
+    """`build` takes the steps that add and subtract."""
 
+    def step(name: str, sign: int, is_json: bool) -> _Step:
+        return lambda total, value: _operation(name, lambda a, b: _total(a, b, sign, is_json), total, value)
 
-def _minus(total: Expr, value: Expr) -> Expr:
-    return _operation("sub", lambda a, b: _total(a, b, -1), total, value)
+    typed, plain = (build(step("add", 1, is_json), step("sub", -1, is_json)) for is_json in (False, True))
+    return replace(typed, _in_json=plain)
 
 
 @dataclass(frozen=True, eq=False)
@@ -50,6 +60,8 @@ class Aggregation:
     _merge: _Step | None = None
     _subtract: _Step | None = None
     _finish: Callable[[Expr], Expr] | None = None
+    # Replaces this aggregation in a store without a typed serde.
+    _in_json: Aggregation | None = None
 
     def _apply(self, step: _Step, state: Expr) -> Expr:
         value = col() if self._of is None else self._of if isinstance(self._of, Expr) else col(self._of)
@@ -64,18 +76,20 @@ def count(of: str | Expr | None = None) -> Aggregation:
 
 
 def sum(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, 0, _plus, _subtract=_minus)
+    return _summing(lambda plus, minus: Aggregation(of, 0, plus, _subtract=minus))
 
 
 def mean(of: str | Expr | None = None) -> Aggregation:
     """The changelog holds the sum and the count."""
-    return Aggregation(
-        of,
-        [0, 0],
-        lambda state, value: lit([_plus(state[0], value), state[1] + 1]),
-        lambda state, other: lit([_plus(state[0], other[0]), state[1] + other[1]]),
-        lambda state, value: lit([_minus(state[0], value), state[1] - 1]),
-        lambda state: when(state[1], state[0] / state[1], None),
+    return _summing(
+        lambda plus, minus: Aggregation(
+            of,
+            [0, 0],
+            lambda state, value: lit([plus(state[0], value), state[1] + 1]),
+            lambda state, other: lit([plus(state[0], other[0]), state[1] + other[1]]),
+            lambda state, value: lit([minus(state[0], value), state[1] - 1]),
+            lambda state: when(state[1], state[0] / state[1], None),
+        )
     )
 
 
