@@ -51,6 +51,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(interpreter::in_stream_thread, module)?)?;
     module.add_function(wrap_pyfunction!(models::fits_float, module)?)?;
     module.add_function(wrap_pyfunction!(models::missing_members, module)?)?;
+    module.add_function(wrap_pyfunction!(models::has_long_number, module)?)?;
     logs::register(module)?;
     broker::register(module)?;
     registry::register(module)

@@ -5,15 +5,16 @@ import enum
 import math
 import os
 import random
+from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Any, Literal, TypedDict
+from typing import Any, Generic, Literal, TypedDict, TypeVar
 from uuid import UUID
 
 import msgspec
 import pydantic
 import pytest
-from vltava_streams import App, Partial, agg, col
+from vltava_streams import App, Json, Partial, agg, col
 from vltava_streams._models import serde_for
 from vltava_streams.testing import TestDriver
 
@@ -130,6 +131,108 @@ def test_member_that_is_read_but_not_written_is_accepted():
             serde.decode(b'{"m": 0}')
 
 
+def with_field(**options):
+    return lambda hint: pydantic.create_model("Model", it=(hint, pydantic.Field(**options)))
+
+
+READERS = {
+    "pydantic": with_field(alias="n"),
+    "input alias": with_field(validation_alias="n"),
+    "output alias": with_field(alias="n", serialization_alias="other"),
+    "excluded": with_field(alias="n", exclude=True, repr=False),
+    "msgspec": lambda hint: msgspec.defstruct("Model", [("it", hint)], rename={"it": "n"}),
+}
+LONG_FRACTION, NANOSECONDS = "0.1" + "0" * 20 + "1", '"2026-01-01T00:00:00.000001999Z"'
+
+
+@pytest.mark.parametrize("wrap", [lambda cls: cls, Partial, lambda cls: cls | None], ids=["whole", "partial", "nested"])
+@pytest.mark.parametrize("model", READERS.values(), ids=READERS)
+def test_renamed_or_unwritten_field_does_not_round(model, wrap):
+    for lossy, exact, short, long in [
+        (float, int, 1, 2**53 + 1),
+        (float, Decimal, "0.10000000000000001", LONG_FRACTION),
+        (datetime, str, '"2026-01-01T00:00:00.000001000Z"', NANOSECONDS),
+        (time, str, '"01:02:03"', '"01:02:03.9999999"'),
+        (timedelta, str, '"PT1.5S"', '"-PT1.0000012S"'),
+        (dict[datetime, int], dict[str, int], "{}", f"{{{NANOSECONDS}: 1}}"),
+    ]:
+        for hint, text in [(lambda it: it, '{"n": %s}'), (lambda it: list[model(it)], '{"n": [{"n": %s}]}')]:
+            serde_for(wrap(model(hint(exact)))).decode((text % long).encode())
+            serde = serde_for(wrap(model(hint(lossy))))
+            serde.decode((text % short).encode())
+            with pytest.raises(ValueError, match="would be rounded"):
+                serde.decode((text % long).encode())
+
+
+@pytest.mark.parametrize("hint, short, long", [
+    (datetime, "1700000000.1234567", "1700000000.123456789"), (timedelta, "0.30000000000000004", "1e-7"),
+    (float, '"0.1"', f'"{LONG_FRACTION}"'), (float, '"1e-9"', '"1e-999"'),
+    (int, "1e18", "1.234567890123457e18"), (pydantic.Json[Any], '"[0.1 ]"', '"[80046999920793.59]"'),
+    (tuple[Decimal, timedelta], "[1e-7, 1]", "[1e-7, 1e-7]"),
+])
+def test_coerced_input_is_not_rounded(hint, short, long):
+    serde = serde_for(pydantic.RootModel[hint])
+    serde.decode(short.encode())
+    with pytest.raises(ValueError, match="would be rounded"):
+        serde.decode(long.encode())
+
+
+def test_rounding_is_told_apart_from_an_equal_value():
+    serde = serde_for(Partial(msgspec.defstruct("Model", [("it", set[float])])))
+    assert serde.decode(f'{{"it": [0.1], "other": {LONG_FRACTION}}}'.encode()).it == {0.1}
+    with pytest.raises(ValueError, match="would be rounded"):
+        serde.decode(f'{{"it": [0.1, {LONG_FRACTION}]}}'.encode())
+
+
+def test_member_that_another_class_of_a_union_reads_is_not_dropped():
+    sale = msgspec.defstruct("Sale", [("tip", int, 0)], tag=True, omit_defaults=True)
+    serde = serde_for(KINDS["msgspec"](sale | msgspec.defstruct("Refund", [], tag=True)))
+    serde.decode(b'{"it": {"type": "Sale", "tip": 0}}')
+    with pytest.raises(ValueError, match="tip would be dropped"):
+        serde.decode(b'{"it": {"type": "Refund", "tip": 5}}')
+
+
+def test_item_after_the_fields_of_an_array_is_not_dropped():
+    serde = serde_for(msgspec.defstruct("Row", [("a", set[int]), ("b", int, 0)], array_like=True, omit_defaults=True))
+    serde.decode(b"[[1, 1], 0]")
+    with pytest.raises(ValueError, match=r"Row\[2\] would be dropped"):
+        serde.decode(b"[[1], 2, 3]")
+
+
+def test_field_that_can_be_read_only_once_is_rejected():
+    with pytest.raises(TypeError, match="use list"):
+        serde_for(KINDS["pydantic"](Iterable[int]))
+
+
+def test_alias_path_and_enum_default_are_accepted():
+    class Car(pydantic.BaseModel, use_enum_values=True, populate_by_name=True):
+        color: Color = Color.RED
+        size: int = pydantic.Field(0, validation_alias=pydantic.AliasPath("body", "size"))
+
+    serde = serde_for(Car)
+    assert serde.encode(serde.decode(b'{"body": {"size": 2}}')) == b'{"color":"red","size":2}'
+    with pytest.raises(ValueError, match="body.doors would be dropped"):
+        serde.decode(b'{"body": {"size": 2, "doors": 5}}')
+
+
+def test_model_in_plain_json_keeps_long_numbers():
+    model = KINDS["msgspec"](msgspec.Raw)(msgspec.Raw(LONG_FRACTION))
+    assert Json().encode(model).decode() == f'{{"it":{LONG_FRACTION}}}'
+
+
+def test_generic_dataclass_follows_its_arguments():
+    T = TypeVar("T")
+
+    @dataclasses.dataclass
+    class Page(Generic[T]):
+        first: T
+        rest: list[T] | None
+
+    serde = serde_for(tuple[Page, Page[Decimal]])
+    pages = serde.decode(b'[{"first": 0.1}, {"first": 0.1, "rest": [0.2]}]')
+    assert serde.decode(serde.encode(pages)) == (Page(0.1, None), Page(Decimal("0.1"), [Decimal("0.2")]))
+
+
 def test_typed_dict_stores_the_decimals_of_a_partial_model():
     class Totals(TypedDict):
         total: Decimal
@@ -171,6 +274,7 @@ def test_decimal_keeps_all_digits_of_a_json_number(model):
     (int, "1.5"), (int, "true"), (int, '"1"'), (str, "null"), (float, "9007199254740993"), (float, "1e999"),
     (Any, "0.12345678901234567890123"), (datetime, '"2026-01-01T00:00:00.000000001Z"'), (tuple[int, int], "[1,2,3]"),
     (dict[int, int], '{"1": 1, "01": 2}'), (bytes, '"no base64"'), (Literal[1], "true"), (Any, "800469999207935.62"),
+    (dict[Decimal, int], '{"1": 1, "1.0": 2}'),
 ])
 def test_dataclass_neither_coerces_nor_rounds(hint, text):
     with pytest.raises(ValueError, match="Model.it"):

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 from uuid import UUID
 
@@ -24,6 +25,7 @@ Function = Callable[[Any], Any]
 
 # The JSON of a Protobuf record names its message in this member.
 TYPE_MEMBER = "@type"
+MAX_CACHED_TYPES = 1024
 
 _MISMATCH = (TypeError, ValueError, ArithmeticError)
 _FRACTION = re.compile(r"[.,](\d+)")
@@ -70,14 +72,15 @@ class Converters:
             return _union(hint, [self.of(it) for it in sorted(arguments, key=lambda it: it is not int)])
         if cls is Literal:
             return _union(hint, [_constant(value, self.of(type(value))) for value in arguments])
-        if isinstance(cls, type) and (converter := self._classes.get(cls) or self._other(hint) or self._new(cls, hint)):
+        known = None if arguments and dataclasses.is_dataclass(cls) else self._classes.get(cls)
+        if isinstance(cls, type) and (converter := known or self._other(hint) or self._new(cls, hint)):
             return converter
         raise TypeError(f"{hint!r} has no JSON form; use a dataclass, a pydantic model, a msgspec struct or a Serde")
 
     def _new(self, cls: Any, hint: Any) -> Converter | None:
         arguments = get_args(hint)
         if dataclasses.is_dataclass(cls):
-            return self._dataclass(cls)
+            return self._classes.get(hint) or self._dataclass(cls, hint)
         if issubclass(cls, Enum):
             return Converter(lambda value: cls(with_floats(value)), lambda member: _expect(member, cls).value)
         if typing.is_typeddict(cls):
@@ -102,7 +105,7 @@ class Converters:
         members.update((name, self.of(hint)) for name, hint in hints.items())
         return self._classes[cls]
 
-    def _dataclass(self, cls: Any) -> Converter:
+    def _dataclass(self, cls: Any, hint: Any) -> Converter:
         def load(members: Any) -> Any:
             if not known.issuperset(_expect(members, dict)) and not self._is_partial:
                 raise dropped(f"{cls.__name__}.{min(members.keys() - known)}")
@@ -127,15 +130,16 @@ class Converters:
             except _MISMATCH as error:
                 raise ValueError(f"{cls.__name__}.{name}: {error}") from error
 
-        hints, fields = field_hints(cls), dataclasses.fields(cls)
+        arguments = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint), strict=False))
+        hints, fields = {name: _bound(it, arguments) for name, it in field_hints(cls).items()}, dataclasses.fields(cls)
         # The class may contain itself.
-        self._classes[cls] = Converter(load, dump, frozenset(field.name for field in fields))
+        self._classes[hint] = Converter(load, dump, frozenset(field.name for field in fields))
         converters = [(field.name, self.of(hints[field.name])) for field in fields]
-        known = self._classes[cls].fields | ({TYPE_MEMBER} if self._format == "PROTOBUF" else set())
+        known = self._classes[hint].fields | ({TYPE_MEMBER} if self._format == "PROTOBUF" else set())
         without_init = [field.name for field in fields if not field.init]
         required = [it.name for it in fields if it.init and it.default is it.default_factory is dataclasses.MISSING]
         nullable = [name for name in required if _is_optional(hints[name])]
-        return self._classes[cls]
+        return self._classes[hint]
 
     def _load_float(self, value: Any) -> float:
         if self._format != "JSON" and str(value).partition(":")[0] in ("NaN", "Infinity", "-Infinity"):
@@ -162,6 +166,17 @@ def field_hints(cls: type) -> dict[str, Any]:
         raise TypeError(f"cannot resolve the hints of {cls.__name__}: {error}; define it at module level") from None
 
 
+def _find_field_names(cls: Any) -> tuple[str, ...] | None:
+    if hasattr(cls, "model_fields"):
+        return (*cls.model_fields, "model_extra")
+    if dataclasses.is_dataclass(cls):
+        return tuple(field.name for field in dataclasses.fields(cls))
+    return getattr(cls, "__struct_fields__", None)
+
+
+field_names: Callable[[type], tuple[str, ...] | None] = lru_cache(MAX_CACHED_TYPES)(_find_field_names)
+
+
 def exact_float(number: Decimal | int) -> float:
     """The float that prints as this number."""
     result = float(number)
@@ -186,6 +201,13 @@ def _expect(value: Any, *classes: type) -> Any:
     if type(value) in classes or (isinstance(value, classes) and not isinstance(value, bool)):
         return value
     raise TypeError(f"expected {' or '.join(cls.__name__ for cls in classes)}, found {type(value).__name__}")
+
+
+def _bound(hint: Any, arguments: dict[object, object]) -> Any:
+    """The hint with the arguments of a generic class in place of its type variables."""
+    if arguments and get_origin(hint) and getattr(hint, "__parameters__", ()):
+        return hint[tuple(arguments.get(it, it) for it in hint.__parameters__)]
+    return arguments.get(hint, hint) if isinstance(hint, TypeVar) else hint
 
 
 def _is_optional(hint: Any) -> bool:
@@ -249,10 +271,13 @@ def _union(hint: object, branches: list[Converter]) -> Converter:
 
 
 def _mapping(keys: Converter, items: Converter) -> Converter:
-    return Converter(
-        lambda value: {keys.load(key): items.load(item) for key, item in _expect(value, dict).items()},
-        lambda value: {keys.dump(key): items.dump(item) for key, item in _expect(value, dict).items()},
-    )
+    def load(value: Any) -> Any:
+        loaded = {keys.load(key): items.load(item) for key, item in _expect(value, dict).items()}
+        if len(loaded) < len(value):
+            raise ValueError("two members have equal keys, so one would be dropped; use str keys")
+        return loaded
+
+    return Converter(load, lambda it: {keys.dump(key): items.dump(item) for key, item in _expect(it, dict).items()})
 
 
 def _tuple(items: list[Converter]) -> Converter:
