@@ -7,6 +7,7 @@ mod file;
 mod hex;
 mod http;
 mod incremental;
+mod inexact;
 mod mirror;
 #[cfg(feature = "mongodb")]
 mod mongo;

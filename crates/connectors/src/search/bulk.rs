@@ -124,6 +124,10 @@ impl Writer {
                 self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
                 continue;
             } else if item.status == 409 || item.is_retriable() {
+                // The coordinating node may have lost its connection to a primary shard that still has the write.
+                if item.status == 500 {
+                    self.server.note_request_in_doubt();
+                }
                 cause = Some(item.describe());
             } else {
                 return Err(Error::failed(item.describe()).context(format!("cannot write to {}", operation.index)));

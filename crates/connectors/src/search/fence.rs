@@ -1,9 +1,10 @@
 //! Keeps a late request from restoring a deleted document, whose version the server forgets after `index.gc_deletes`.
 //!
 //! A sink that deletes writes each partition's documents through an alias, with `require_alias`. A task replaces the
-//! alias when it gets the partition and after a request without a result. The server then rejects all older requests.
+//! alias when it gets the partition and after a request without a result. The server then rejects all older requests,
+//! except those whose alias it has resolved already. The task waits until these have ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use connect_api::{Config, Error, Result, SinkOffsets, Text, TopicPartition};
@@ -27,11 +28,18 @@ pub(super) struct Fences {
     deletes: bool,
     /// By partition and index. `None` if the server allows no alias.
     aliases: BTreeMap<(TopicPartition, Text), Option<Text>>,
+    /// The indices for which a request with a replaced alias may be running.
+    busy: BTreeSet<Text>,
 }
 
 impl Fences {
     pub(super) fn new(connector: &str, config: &Config) -> Fences {
-        Fences { connector: connector.to_owned(), deletes: config.text(NULLS) == "delete", aliases: BTreeMap::new() }
+        Fences {
+            connector: connector.to_owned(),
+            deletes: config.text(NULLS) == "delete",
+            aliases: BTreeMap::new(),
+            busy: BTreeSet::new(),
+        }
     }
 
     pub(super) fn covers(&self, operation: &Operation<'_>) -> bool {
@@ -47,7 +55,12 @@ impl Fences {
         }
         // A commit fails if the partition has a newer owner, whose alias must stay.
         writer.host.commit(start.clone()).await?;
-        it.alias = self.replace(&writer.server, &key.0, &key.1).await?;
+        let alias = self.replace(&writer.server, &key.0, &key.1).await;
+        if alias.is_err() && writer.server.requests_in_doubt() > 0 {
+            // A node that does not respond may leave the cluster with the request, which `_tasks` then omits.
+            raise_gc_deletes(&writer.server, &key.1).await?;
+        }
+        it.alias = alias?;
         if it.alias.is_some() {
             // An owner that comes after this commit removes the alias.
             writer.host.commit(start.clone()).await?;
@@ -57,7 +70,19 @@ impl Fences {
         if self.aliases.len() >= MAX_CACHED_ALIASES {
             self.aliases.clear();
         }
+        self.busy.insert(it.index.clone());
         self.aliases.insert(key, it.alias.clone());
+        Ok(())
+    }
+
+    /// Call it after `guard`, before the operations are sent.
+    pub(super) async fn wait_for_older_requests(&mut self, server: &Server) -> Result<()> {
+        for index in &self.busy {
+            if !super::running::wait(server, index).await? {
+                check_gc_deletes(server, index).await?;
+            }
+        }
+        self.busy.clear();
         Ok(())
     }
 
@@ -82,34 +107,41 @@ impl Fences {
         }
         // The user may lack privileges for this name, and Elasticsearch before 7.10 lacks the parameter.
         let (path, body) = ([&*alias, "_update", &*alias], br#"{"doc":{}}"#.to_vec());
-        let probe = server.request(Method::POST, &path, body, Some(("require_alias", "true"))).await?;
+        let probe = server.request(Method::POST, &path, body, &[("require_alias", "true")]).await?;
         Ok((probe.error_type() == "document_missing_exception").then(|| alias.into()))
     }
 }
 
-/// For an index without an alias: warns about a short `index.gc_deletes`. Once a request may be late, it raises
-/// that setting or fails.
+/// For an index whose requests cannot be fenced. Even a new task needs this: the previous one may have left a request.
 async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
+    if raise_gc_deletes(server, index).await? {
+        return Ok(());
+    }
+    let message = format!(
+        "a late request could restore a deleted document of {index}. Grant `manage` and `write` on `{index}*` and \
+         `monitor` on the cluster, or set `index.gc_deletes` to 1h or more"
+    );
+    if server.requests_in_doubt() > 0 {
+        return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
+    }
+    crate::inexact::report(&server.config, NULLS, message)
+}
+
+/// Returns whether `index.gc_deletes` is long enough afterwards.
+async fn raise_gc_deletes(server: &Server, index: &str) -> Result<bool> {
     let response = server.call(Method::GET, &[index, "_settings"], Vec::new()).await?;
     let is_long = |it: &serde_json::Value| {
         it["settings"]["index"]["gc_deletes"].as_str().and_then(millis) >= Some(MIN_GC_DELETES_MS)
     };
     if response.body.as_object().is_some_and(|indices| !indices.is_empty() && indices.values().all(is_long)) {
-        return Ok(());
+        return Ok(true);
     }
-    let message = format!(
-        "a late request could restore a deleted document of {index}, because the sink cannot write through an alias. \
-         Grant `manage` and `write` on `{index}*`, or set `index.gc_deletes` to 1h or more"
-    );
     let raise = json!({"gc_deletes": format!("{MIN_GC_DELETES_MS}ms")}).to_string();
-    if server.requests_in_doubt() == 0 {
-        server.config.warnings().warn(NULLS, message);
-    } else if server.call(Method::PUT, &[index, "_settings"], raise.into()).await?.is_success() {
+    let is_raised = server.call(Method::PUT, &[index, "_settings"], raise.into()).await?.is_success();
+    if is_raised {
         server.config.warnings().warn("read.timeout.ms", format_args!("raised `index.gc_deletes` of {index} to 1h"));
-    } else {
-        return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
     }
-    Ok(())
+    Ok(is_raised)
 }
 
 fn millis(duration: &str) -> Option<u64> {

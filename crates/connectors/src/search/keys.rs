@@ -8,18 +8,19 @@ pub(super) const CONFLICTS: &str = "behavior.on.version.conflict";
 pub(super) const NULLS: &str = "behavior.on.null.values";
 pub(super) const TIMESTAMP_FIELD: &str = "data.stream.timestamp.field";
 pub(super) const VERSION_HEADER: &str = "external.version.header";
+const INDEX_MAP: &str = "topic.index.map";
 
-const UNSUPPORTED: &[(&str, &[&str])] =
-    &[("kerberos.user.principal", &[]), ("kerberos.keytab.path", &[]), ("topic.index.map", &[])];
+const UNSUPPORTED: &[(&str, &[&str])] = &[("kerberos.user.principal", &[]), ("kerberos.keytab.path", &[])];
 
 /// Keys without effect, by their reason.
-const IGNORED: [(&str, &str); 4] = [
+const IGNORED: [(&str, &str); 5] = [
     (
         "linger.ms max.buffered.records flush.timeout.ms flush.synchronously",
         "the task writes each poll's records at once",
     ),
     ("max.connection.idle.time.ms max.external.resource.mappings", "it tunes Confluent's implementation"),
     ("elastic.https.ssl.truststore.type elastic.https.ssl.keystore.type", "a store's type is detected"),
+    (INDEX_MAP, "the index is the topic in lower case"),
     ("type.name", "indices have no types since Elasticsearch 7"),
 ];
 
@@ -81,6 +82,7 @@ pub(super) fn keys() -> Vec<Key> {
             "The kind of existing resources to write to.",
         ),
         list(RESOURCES, "The resource for each topic, as `TOPIC:RESOURCE`."),
+        crate::inexact::key(super::SHORT_NAMES),
     ];
     for (names, reason) in IGNORED {
         keys.extend(names.split(' ').map(|name| text(name, "Accepted for compatibility.").ignored(reason)));
@@ -101,7 +103,9 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     let (has, is_stream) = (|key| config.get(key).is_some(), is_data_stream(config));
     let has_type = has("data.stream.type") && !config.text("data.stream.type").eq_ignore_ascii_case("none");
     let (deletes, upserts) = (config.text(NULLS) == "delete", config.text("write.method") == "upsert");
+    let renames = |it: &str| it.split_once(':').is_none_or(|(topic, index)| topic.to_lowercase() != index);
     let rules = [
+        (config.list(INDEX_MAP).into_iter().any(renames), INDEX_MAP, "rename the topic with RegexRouter instead"),
         (has("connection.username") != has("connection.password"), "connection.password", "set a user and a password"),
         (has_type != has("data.stream.dataset"), "data.stream.dataset", "set it together with `data.stream.type`"),
         (

@@ -12,6 +12,7 @@ mod document;
 mod fence;
 mod indices;
 mod keys;
+mod running;
 mod server;
 
 use std::collections::BTreeMap;
@@ -31,13 +32,15 @@ use fence::Fences;
 use indices::Indices;
 use server::Server;
 
+const SHORT_NAMES: &[&str] = &["elasticsearch-sink", "opensearch-sink"];
+
 pub(crate) struct SearchSink;
 
 #[async_trait]
 impl Connector for SearchSink {
     fn description(&self) -> Description {
         let class = "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector";
-        Description::new(class, &["elasticsearch-sink", "opensearch-sink"], keys::keys())
+        Description::new(class, SHORT_NAMES, keys::keys())
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -104,7 +107,7 @@ impl SearchTask {
                 self.conflicts.note(operation, is_conflict && waits);
             }
         }
-        // Until its alias is replaced, a late request can undo the deletes of this batch. So they are repeated.
+        // Until it is fenced or has ended, a late request can undo the deletes of this batch. So they are repeated.
         let mut deletes = [Vec::from_iter(last.into_values().filter(|it| it.action == "delete"))];
         deletes[0].iter_mut().filter(|it| it.is_conditional()).for_each(|it| it.version = Version::Unread(0));
         self.guard(&mut deletes, &start).await?;
@@ -125,7 +128,7 @@ impl SearchTask {
                 }
             }
         }
-        Ok(())
+        self.fences.wait_for_older_requests(&self.writer.server).await
     }
 }
 

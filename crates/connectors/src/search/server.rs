@@ -113,13 +113,17 @@ impl Server {
         self.in_doubt.load(Ordering::Relaxed)
     }
 
+    pub(super) fn note_request_in_doubt(&self) {
+        self.in_doubt.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) async fn call(&self, method: Method, path: &[&str], body: Vec<u8>) -> Result<Response> {
-        self.request(method, path, body, None).await
+        self.request(method, path, body, &[]).await
     }
 
     pub(super) async fn bulk(&self, body: Vec<u8>, is_conditional: bool) -> Result<Response> {
         let fields = if is_conditional { CONDITIONAL_BULK_FIELDS } else { BULK_FIELDS };
-        self.request(Method::POST, &["_bulk"], body, Some(("filter_path", fields))).await
+        self.request(Method::POST, &["_bulk"], body, &[("filter_path", fields)]).await
     }
 
     /// Returns the first response that a retry would not change.
@@ -128,7 +132,7 @@ impl Server {
         method: Method,
         path: &[&str],
         mut body: Vec<u8>,
-        parameter: Option<(&str, &str)>,
+        query: &[(&str, &str)],
     ) -> Result<Response> {
         let is_compressed = !body.is_empty() && self.config.flag("connection.compression");
         if is_compressed {
@@ -137,8 +141,7 @@ impl Server {
         }
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
         loop {
-            let mut request =
-                self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, parameter));
+            let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, query));
             if let Some(user) = self.config.get("connection.username") {
                 request = request.basic_auth(user, self.config.get("connection.password"));
             }
@@ -153,7 +156,7 @@ impl Server {
                 Err(error) => !matches!(error, http_client::Error::Request(error) if error.is_connect()),
             };
             if may_still_run && path == ["_bulk"] {
-                self.in_doubt.fetch_add(1, Ordering::Relaxed);
+                self.note_request_in_doubt();
             }
             let cause = match outcome {
                 Ok(response) if response.is_retriable() => response.describe(),
@@ -164,12 +167,12 @@ impl Server {
         }
     }
 
-    fn url(&self, turn: usize, path: &[&str], parameter: Option<(&str, &str)>) -> Url {
+    fn url(&self, turn: usize, path: &[&str], query: &[(&str, &str)]) -> Url {
         let mut url = self.urls[turn % self.urls.len()].clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
-        if let Some((name, value)) = parameter {
+        for (name, value) in query {
             url.query_pairs_mut().append_pair(name, value);
         }
         url

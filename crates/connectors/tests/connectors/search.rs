@@ -52,7 +52,7 @@ async fn flaky_proxy(server: OpenSearch, random: Random, sent: Arc<Mutex<Vec<Str
             sent.lock().unwrap().push(body.clone());
             return flaky_bulk(&server, &random, &body).await;
         }
-        let (status, body) = server.request(method, uri.path(), body).await;
+        let (status, body) = server.request(method, &uri.to_string(), body).await;
         (status, body.to_string())
     });
     tokio::spawn(async { axum::serve(listener, router).await });
@@ -171,14 +171,55 @@ async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
     let batch = [(0, plain("{}")), (1, Data::NULL)].map(|(at, it)| record("late", at, Data::schemaless(4), it));
     for (gc_deletes, expected) in [("59m", Err(ErrorKind::Fatal)), ("1h", Ok(()))] {
         server.call(Method::PUT, "/late/_settings", json!({"gc_deletes": gc_deletes})).await;
-        let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), false).await, &[]).await;
+        let url = delaying_proxy(server.clone(), Arc::default(), false).await;
+        let (_, mut task) = task(&url, &[("inexact.copy.handling.mode", "warn")]).await;
+        task.put(&batch[1..]).await.unwrap();
         assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
     }
+}
+
+/// A new task cannot know whether the previous one has left a request.
+#[tokio::test]
+async fn task_without_an_alias_raises_gc_deletes_or_stops() {
+    let Some(server) = OpenSearch::get().await else { return };
     server.call(Method::PUT, "/behind", json!({"aliases": {"front": {}}})).await;
-    let batch = batch.map(|it| record("front", it.origin.offset, it.record.key, it.record.value));
-    task(&delaying_proxy(server.clone(), Arc::default(), true).await, &[]).await.1.put(&batch).await.unwrap();
+    let batch = [record("front", 1, Data::schemaless(1), Data::NULL)];
+    for (may_manage, expected) in [(false, Err(ErrorKind::Fatal)), (true, Ok(())), (false, Ok(()))] {
+        let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), may_manage).await, &[]).await;
+        assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
+    }
     let settings = server.call(Method::GET, "/behind/_settings", Value::Null).await;
     assert_eq!(settings["behind"]["settings"]["index"]["gc_deletes"], "3600000ms");
+}
+
+/// A bulk request that waits for a refresh stands for the stalled one. The test makes its write just before it ends.
+#[tokio::test]
+async fn request_stalled_in_the_server_does_not_restore_a_document() {
+    let Some(server) = OpenSearch::get().await else { return };
+    for (index, restarts) in [("stalled-retry", false), ("stalled-restart", true)] {
+        let settings = json!({"settings": {"gc_deletes": "-1", "refresh_interval": "-1"}});
+        server.call(Method::PUT, &format!("/{index}"), settings).await;
+        let values = [(0, Data::NULL), (1, plain("{}")), (2, Data::NULL)];
+        let batch = values.map(|(at, it)| record(index, at, Data::schemaless(1), it));
+        let (_, mut writer) = task(&delaying_proxy(server.clone(), Arc::default(), true).await, &[]).await;
+        writer.put(&batch[..1]).await.unwrap();
+        if restarts {
+            writer = task(&server.url, &[]).await.1;
+        }
+        let (other, path) = (server.clone(), format!("/{index}/_doc/other?refresh=wait_for"));
+        tokio::spawn(async move { other.call(Method::PUT, &path, json!({})).await });
+        let stats = format!("/{index}/_stats/refresh");
+        while server.call(Method::GET, &stats, Value::Null).await["_all"]["total"]["refresh"]["listeners"] != 1 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        let (written, _) = tokio::join!(writer.put(&batch[1..]), async {
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            let late = format!("/{index}/_doc/1?version=1&version_type=external_gte&refresh=true");
+            server.call(Method::PUT, &late, json!({})).await
+        });
+        written.unwrap();
+        assert_eq!(json!(server.documents(index).await), json!({"other": {}}), "{index}");
+    }
 }
 
 #[tokio::test]
@@ -301,5 +342,13 @@ async fn wrong_password_or_an_incomplete_response_fails_the_task() {
         let (_, mut task) = task(&url, &[("connection.username", "u"), ("connection.password", password)]).await;
         let error = task.put(&[record("t", 0, Data::schemaless(1), plain("{}"))]).await.unwrap_err();
         assert!(error.kind == ErrorKind::Failed && error.message.contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn index_map_may_name_only_the_default_index() {
+    for (map, is_valid) in [("A:a, b:b", true), ("A:a,b:c", false), ("a", false)] {
+        let config = [("connection.url", "127.0.0.1"), ("topic.index.map", map)];
+        assert_eq!(start(&Arc::default(), "elasticsearch-sink", &config).await.is_ok(), is_valid, "{map}");
     }
 }

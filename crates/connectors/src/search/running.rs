@@ -1,0 +1,48 @@
+//! Waits for the bulk requests that the cluster is executing. They cannot be cancelled, but `_tasks` lists them.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use connect_api::{Error, Result};
+use reqwest::Method;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::server::Server;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const QUERY: [(&str, &str); 3] = [("actions", "indices:data/write/bulk*"), ("detailed", "true"), ("group_by", "none")];
+
+/// Waits until the current bulk requests for `index` have ended. Returns false if the server does not list them.
+pub(super) async fn wait(server: &Server, index: &str) -> Result<bool> {
+    let (deadline, mut older) = (Instant::now() + TIMEOUT, None::<HashSet<String>>);
+    while Instant::now() < deadline {
+        let list = server.request(Method::GET, &["_tasks"], Vec::new(), &QUERY).await?.body;
+        let Some(tasks) = list["tasks"].as_array() else { return Ok(false) };
+        if list["node_failures"][0].is_null() && list["task_failures"][0].is_null() {
+            let is_older = |task: &&Value| match &older {
+                // The sink's aliases start with the name of their index.
+                None => task["description"].as_str().is_none_or(|it| it.contains(index)),
+                // A shard's task can outlive its parent on the coordinating node.
+                Some(ids) => {
+                    ids.contains(&id(task)) || task["parent_task_id"].as_str().is_some_and(|it| ids.contains(it))
+                }
+            };
+            let running: HashSet<_> = tasks.iter().filter(is_older).map(id).collect();
+            if running.is_empty() {
+                return Ok(true);
+            }
+            older = Some(running);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::failed(format!(
+        "an earlier bulk request for {index} may still be running, and could restore a deleted document; check the \
+         cluster with `GET _tasks?actions=*bulk*&detailed`"
+    )))
+}
+
+fn id(task: &Value) -> String {
+    format!("{}:{}", task["node"].as_str().unwrap_or_default(), task["id"])
+}
