@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, cast
 
-from bson import json_util
+from bson import Decimal128, json_util
 from differences import report
 from servers import ApacheWorker, Node, Worker, wait_for
 from sides import Observations, Record, Side
@@ -30,10 +30,11 @@ from mongo_server import (
 )
 
 APACHE = {"plugin.path": PLUGINS, "plugin.discovery": "only_scan", "task.shutdown.graceful.timeout.ms": 30_000}
+NANS = [-float("nan"), Decimal128("-NaN"), Decimal128("sNaN")]
 
 
 def change(mongo: ReplicaSet, number: int) -> None:
-    for name, values in [("common", COMMON), ("rare", [*COMMON, *RARE, DEPRECATED])]:
+    for name, values in [("common", COMMON), ("rare", [*COMMON, *RARE, *NANS, DEPRECATED])]:
         collection, generator = mongo.client.shop[name], Generator(number, values)
         collection.insert_one(generator.every_value(f"values {number}"))
         generator.changes(collection, 40)

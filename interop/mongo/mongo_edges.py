@@ -3,6 +3,7 @@
 import json
 import time
 
+import bson
 from servers import wait_for
 from topics import expect
 
@@ -11,6 +12,8 @@ from mongo_server import DEPRECATED, PACKAGE, offset, raw, replica_set, stop
 
 DOCUMENTS = {"publish.full.document.only": True}
 TOLERANT = {"errors.tolerance": "all"}
+EXACT_SINK = {"connector.class": "mongodb-sink", **TOLERANT}
+MODE = "inexact.copy.handling.mode"
 
 
 def new_oplog_is_a_gap(rig: Rig) -> None:
@@ -24,8 +27,12 @@ def new_oplog_is_a_gap(rig: Rig) -> None:
     with replica_set(rig.node.folder, "restored") as mongo:
         mongo.client.shop.restored.insert_one({"_id": "next"})
         rig.worker.call("PATCH", "/connectors/restored/config", {"connection.uri": mongo.uri})
-        rig.worker.call("PUT", "/connectors/restored/resume")
-        rig.wait_for_status("restored", "initiated after the token")
+        # The oplog is readable, forbidden, or unavailable at first.
+        for mode, code in [("off", 13), ("alwaysOn", 13), ({"times": 1}, 50)]:
+            with Rig(rig.node, mongo, rig.worker).failing("find", mode, errorCode=code):
+                stop(rig.worker, "restored")
+                rig.worker.call("PUT", "/connectors/restored/resume")
+                rig.wait_for_status("restored", "initiated after the token")
         rig.worker.call("PATCH", "/connectors/restored/config", TOLERANT)
         expect(b"next" in rig.values("restored", 1)[0], "the stream did not continue")
         Rig(rig.node, mongo, rig.worker).source("early", "restored", {
@@ -42,8 +49,9 @@ def changed_hosts_leave_no_gap(rig: Rig) -> None:
     rig.worker.call("PATCH", "/connectors/hosts/config", {"connection.uri": uri})
     rig.worker.call("PUT", "/connectors/hosts/resume")
     rig.wait_for_status("hosts", name)
-    rig.worker.call("PATCH", "/connectors/hosts/config", {"offset.partition.name": name})
-    expect(b"between" in rig.values("hosts", 1)[0], "the stream did not resume")
+    with rig.failing("find", "alwaysOn", errorCode=13):  # The user may not read the oplog.
+        rig.worker.call("PATCH", "/connectors/hosts/config", {"offset.partition.name": name})
+        expect(b"between" in rig.values("hosts", 1)[0], "the stream did not resume")
 
 
 def collation_selects_the_same_in_copy_and_stream(rig: Rig) -> None:
@@ -75,15 +83,42 @@ def unusual_documents_are_kept_or_reported(rig: Rig) -> None:
         rig.wait_for_status("odd", text)
 
 
+def changed_value_warns_or_stops_the_source(rig: Rig) -> None:
+    """The first event has nothing that changes, except the server's own timestamp and session id."""
+    inferred = {"output.format.value": "schema", "output.schema.infer.value": True}
+    cases: list[tuple[str, dict[str, object], dict[str, object]]] = [
+        ("value (NaN)", {"v": -float("nan")}, {}), ("value (NaN)", {"v": bson.Decimal128("sNaN")}, {}),
+        ("key (NaN)", {"_id": -float("nan")}, {"output.format.value": "bson"}),
+        ("value (name)", {"v": {"$date": 1}}, {}), ("value (-0)", {"v": bson.Decimal128("-0.0")}, inferred),
+        ("value (subtype)", {"lsid": bson.Binary(bytes(16), 4)}, inferred),
+        ("value (increment)", {"clusterTime": bson.Timestamp(1, 1)}, inferred | DOCUMENTS)]
+    for number, (kind, document, keys) in enumerate(cases):
+        name, exact = f"changed{number}", f"exact{number}"
+        rig.source(name, name, keys)
+        rig.source(exact, name, keys | TOLERANT | {"connector.class": "mongodb-source"})
+        collection = rig.mongo.client.shop[name]
+        with rig.mongo.client.start_session() as session, session.start_transaction():
+            collection.insert_one({"a": [float("nan"), -0.0], "b": b"x", "c": bson.Decimal128("-0.1"),
+                                   "d": {"$schema": 1}}, session=session)
+        collection.insert_one(document)
+        for connector, text, count in [(name, kind, 2), (exact, MODE, 1)]:
+            rig.wait_for_status(connector, text)
+            expect(len(rig.values(connector, count)) == count, f"{connector} has more records")
+    rig.worker.call("PATCH", "/connectors/exact0/config", {MODE: "warn"})
+    wait_for("the accepted event", lambda: rig.values("exact0", 2)[-1] == rig.values("changed0", 2)[-1])
+
+
 def dotted_name_is_reported(rig: Rig) -> None:
     dots = rig.mongo.client.shop.dots
     for name, keys in [("dots", {}), ("expanded", {"change.stream.show.expanded.events": True})]:
         rig.source(name, "dots", keys)
         rig.sink(name, EVENTS)
+    rig.sink("exact", EVENTS | EXACT_SINK | {"topics": "dots", "topic.override.dots.collection": "exact"})
     dots.insert_one({"a": {"b": 1}, "padding": "x" * 300})
     dots.update_one({}, {"$set": {"a.b": 2}})
     dots.update_one({}, [{"$replaceWith": {"$setField": {"field": "a.b", "input": "$$ROOT", "value": 3}}}])
     rig.wait_for_status("dots-sink", "read as a nested field")
+    rig.wait_for_status("exact-sink", MODE)
     rig.wait_for_status("expanded-sink", "name has a dot")
     expect("nested field" not in rig.status("expanded-sink"), "a warning about a path that is not ambiguous")
 
@@ -97,6 +132,8 @@ def wrong_sink_configuration_is_reported(rig: Rig) -> None:
         ("concern", {**TOLERANT, "connection.uri": f"{rig.mongo.uri}&w=99"}, "FailedToParse"),
         ("namespace", {**TOLERANT, "collection": "a$b"}, "a$b"),
         ("null", {}, "written to one document"),
+        ("wildcard", partial | {"value.projection.list": "*"}, "home.**"),
+        ("exact-null", {**EXACT_SINK}, MODE),
         ("partial", partial | {"value.projection.list": "tenant,home"}, "home.**")]
     for name, keys, _ in cases:
         rig.sink(name, keys | {"topics": "wrong"})
@@ -104,6 +141,25 @@ def wrong_sink_configuration_is_reported(rig: Rig) -> None:
     for name, _, text in cases:
         rig.wait_for_status(f"{name}-sink", text)
     wait_for("the whole id", lambda: rig.mongo.client.copy.wrong.find_one({"_id.home.city": "x"}))
+
+
+def stalled_write_does_not_replace_a_newer_document(rig: Rig) -> None:
+    """The server delays a command of a task, which a new task replaces."""
+    client = rig.mongo.client
+
+    def is_running() -> bool:
+        return any(client.admin.aggregate([{"$currentOp": {}}, {"$match": {"command.update": "stalled"}}]))
+
+    rig.source("stalled", "stalled", DOCUMENTS)
+    client.shop.stalled.insert_one({"_id": 1, "n": 1})
+    with rig.failing("update", {"times": 1}, blockConnection=True, blockTimeMS=15_000):
+        rig.sink("stalled", {})
+        wait_for("the delayed command", is_running)
+        rig.worker.kill()
+        client.shop.stalled.replace_one({"_id": 1}, {"n": 2})
+        rig.worker.start()
+        wait_for("the end of the command", lambda: not is_running())
+    rig.wait_for_copy("stalled", "stalled")
 
 
 def split_event_becomes_one_record(rig: Rig) -> None:
@@ -146,5 +202,7 @@ def stream_resumes_across_invalidations(rig: Rig) -> None:
 
 
 EDGES = [changed_hosts_leave_no_gap, collation_selects_the_same_in_copy_and_stream,
+         changed_value_warns_or_stops_the_source,
          unusual_documents_are_kept_or_reported, dotted_name_is_reported, wrong_sink_configuration_is_reported]
-LONG_EDGES = [new_oplog_is_a_gap, split_event_becomes_one_record, stream_resumes_across_invalidations]
+LONG_EDGES = [new_oplog_is_a_gap, split_event_becomes_one_record, stream_resumes_across_invalidations,
+              stalled_write_does_not_replace_a_newer_document]

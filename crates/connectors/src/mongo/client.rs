@@ -155,6 +155,14 @@ impl Client {
         })
     }
 
+    /// The response, or `None` if the server does not allow the command.
+    pub(super) async fn if_allowed(&self, database: &str, command: Document) -> Result<Option<RawDocumentBuf>> {
+        match self.command(database, super::encode(&command)?, None).await.map_err(failure) {
+            Err(error) if error.kind == ErrorKind::Retriable => Err(error),
+            outcome => Ok(outcome.ok()),
+        }
+    }
+
     /// Only aggregations follow the read preference. `batch_size` and `wait` apply to the batches after the first.
     pub(super) fn cursor(
         &self,

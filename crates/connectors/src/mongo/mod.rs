@@ -1,5 +1,6 @@
 //! The MongoDB source and sink, with the class names, keys, records and offsets of MongoDB's own connectors.
 
+mod changes;
 mod client;
 mod json;
 mod sink;

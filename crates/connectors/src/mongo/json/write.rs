@@ -7,11 +7,18 @@ use connect_api::{Error, Pattern, Result, Value, java_float, json};
 use mongodb::bson::{RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocument};
 
 use super::{MAX_DEPTH, too_deep};
+use crate::mongo::changes::{self, Changes};
 
 /// The end of the year 9999.
 const MAX_ISO_MS: i64 = 253_402_300_799_999;
 /// The calendar repeats after 400 years.
 const ERA_MS: i64 = 146_097 * 86_400_000;
+/// The bits that a reader gives to `NaN`.
+const DOUBLE_NAN: u64 = 0x7FF8 << 48;
+const DECIMAL_NAN: u128 = 0x7C << 120;
+/// The names that mark a type, without their `$`.
+const WRAPPERS: &str = "binary code date dbPointer maxKey minKey numberDecimal numberDouble numberInt numberLong oid \
+    regex regularExpression symbol timestamp undefined uuid";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
@@ -33,15 +40,12 @@ pub(crate) fn to_text<'a>(value: impl Into<RawBsonRef<'a>>, style: Style) -> Res
 pub(crate) struct Writer {
     style: Style,
     out: Vec<u8>,
-    /// It has written a stored field, such as `$date`, that a reader may take for a type.
-    pub is_ambiguous: bool,
-    /// It has written a DBPointer in a style that has no wrapper for it.
-    pub has_untyped_pointer: bool,
+    pub changes: Changes,
 }
 
 impl Writer {
     pub(crate) fn new(style: Style) -> Writer {
-        Writer { style, out: Vec::new(), is_ambiguous: false, has_untyped_pointer: false }
+        Writer { style, out: Vec::new(), changes: Changes::default() }
     }
 
     pub(crate) fn text(&mut self, value: RawBsonRef<'_>) -> Result<&str> {
@@ -74,7 +78,9 @@ impl Writer {
         self.raw("{");
         for (index, member) in document.iter().enumerate() {
             let (name, value) = member.map_err(Error::data)?;
-            self.is_ambiguous |= index == 0 && name.as_str().starts_with('$') && name.as_str() != "$ref";
+            if let Some(name) = name.as_str().strip_prefix('$') {
+                self.changes.note_if(WRAPPERS.split(' ').any(|it| it == name), changes::WRAPPER);
+            }
             self.separate(index).string(name.as_str()).raw(": ").value(value, depth + 1)?;
         }
         Ok(self.raw("}"))
@@ -83,6 +89,7 @@ impl Writer {
     fn scalar(&mut self, value: RawBsonRef<'_>) -> &mut Writer {
         use RawBsonRef as B;
         use Style::{Canonical, Legacy, Relaxed, Simplified};
+        self.changes.note_if(is_other_nan(value), changes::NAN);
         match (value, self.style) {
             (B::String(text), _) | (B::Symbol(text), Simplified) => self.string(text),
             (B::Boolean(flag), _) => self.raw(if flag { "true" } else { "false" }),
@@ -180,7 +187,7 @@ impl Writer {
 
     /// The driver exposes the parts of this type only through its encoding.
     fn pointer(&mut self, pointer: RawBsonRef<'_>) -> &mut Writer {
-        self.has_untyped_pointer |= self.style != Style::Canonical;
+        self.changes.note_if(self.style != Style::Canonical, changes::POINTER);
         let array = RawArrayBuf::from_iter([pointer]);
         let (name, id) = array.as_bytes().split_at(array.as_bytes().len() - 14);
         let [open, close] = if self.style == Style::Canonical { [r#"{"$dbPointer": {"#, "}}"] } else { ["{", "}"] };
@@ -205,6 +212,17 @@ impl Writer {
             }
         }
         self.raw("\"")
+    }
+}
+
+fn is_other_nan(value: RawBsonRef<'_>) -> bool {
+    match value {
+        RawBsonRef::Double(number) => number.is_nan() && number.to_bits() != DOUBLE_NAN,
+        RawBsonRef::Decimal128(number) => {
+            let bits = u128::from_le_bytes(number.bytes());
+            bits & DECIMAL_NAN == DECIMAL_NAN && bits != DECIMAL_NAN
+        }
+        _ => false,
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) const CLASSES: &[&str] = &[
 ];
 const DOTS: &str =
     "a field's name has a dot, so its updates need `change.stream.full.document=updateLookup` in the source";
-const AMBIGUOUS: &str = "a dot in an update was read as a nested field. If names can have dots, set \
+const AMBIGUOUS: &str = "a dot in an update is read as a nested field. If names can have dots, set \
     `change.stream.full.document=updateLookup` in the source; `change.stream.show.expanded.events=true` detects them";
 
 /// The writes of an event. Tombstones and DDL have none.
@@ -89,14 +89,15 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     let (mut writes, mut removed) = (Vec::new(), Document::new());
     let check = |path: &str| {
         if !is_disambiguated && path.contains('.') {
-            config.warnings().warn(HANDLER, AMBIGUOUS);
+            crate::inexact::report(config, HANDLER, AMBIGUOUS)?;
         }
+        Ok::<_, Error>(())
     };
     // One update cannot both shorten an array and change its items.
     for truncation in description.get_array("truncatedArrays").into_iter().flatten() {
         let found = truncation.as_document().and_then(|it| it.get_str("field").ok().zip(it.get("newSize")));
         let (path, size) = found.ok_or_else(|| lacks("truncatedArrays"))?;
-        check(path);
+        check(path)?;
         writes.push(Write::delta(key.clone(), doc! {"$push": {path: {"$each": [], "$slice": size}}})?);
     }
     for path in description.get_array("removedFields").map_err(|_| lacks("removedFields"))? {
@@ -104,7 +105,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     }
     let mut update = doc! {"$set": take(&mut description, "updatedFields")?, "$unset": removed};
     retain(&mut update, &|_, paths| paths.as_document().is_some_and(|it| !it.is_empty()));
-    update.values().filter_map(Bson::as_document).flat_map(Document::keys).for_each(|path| check(path));
+    update.values().filter_map(Bson::as_document).flat_map(Document::keys).try_for_each(|path| check(path))?;
     if !update.is_empty() {
         writes.push(Write::delta(key, update)?);
     }

@@ -12,6 +12,7 @@ mod keys;
 mod processors;
 mod projection;
 mod route;
+mod running;
 mod strategies;
 mod task;
 mod timeseries;

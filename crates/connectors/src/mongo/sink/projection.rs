@@ -29,24 +29,7 @@ impl Projection {
 
     /// A path in the allow list that ends at a document with fields, of which the list keeps none.
     pub(super) fn emptied(&self, document: &Document) -> Option<String> {
-        fn has_fields(value: &Bson, path: &[String]) -> bool {
-            match (value, path.split_first()) {
-                (Bson::Array(items), _) => items.iter().any(|it| it.as_document().is_some() && has_fields(it, path)),
-                (Bson::Document(inner), Some((first, rest))) => inner.get(first).is_some_and(|it| has_fields(it, rest)),
-                (Bson::Document(inner), None) => !inner.is_empty(),
-                _ => false,
-            }
-        }
-        let continues = |path: &[String], other: &[String]| {
-            let agrees =
-                path.iter().zip(other).all(|(name, it)| name == it || it == "*" || it == "**" || has_prefix(name, it));
-            agrees && (other.len() > path.len() || other.last().is_some_and(|it| it.len() > 1 && it.ends_with('*')))
-        };
-        let is_emptied = |path: &[String]| {
-            document.get(&path[0]).is_some_and(|it| has_fields(it, &path[1..]))
-                && !self.paths.iter().any(|other| continues(path, other))
-        };
-        self.paths.iter().find(|path| self.allows && is_emptied(path)).map(|path| path.join("."))
+        self.allows.then(|| emptied(document, &Vec::from_iter(self.paths.iter().map(Vec::as_slice))))?
     }
 
     pub(super) fn apply(&self, document: &mut Document) {
@@ -62,14 +45,29 @@ fn has_prefix(name: &str, pattern: &str) -> bool {
     pattern.strip_suffix('*').is_some_and(|prefix| !prefix.is_empty() && name.starts_with(prefix))
 }
 
+/// What the allowed paths list below the field `name`. `None` if they keep all of it.
+fn below<'a>(name: &str, paths: &[&'a [String]]) -> Option<Vec<&'a [String]>> {
+    let steps = || paths.iter().filter_map(|path| path.split_first());
+    let keeps_all = steps().any(|(first, _)| first == "**" || has_prefix(name, first));
+    (!keeps_all).then(|| steps().filter(|(first, _)| *first == name || *first == "*").map(|(_, rest)| rest).collect())
+}
+
+fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
+    document.iter().find_map(|(name, value)| {
+        let rests = below(name, paths).filter(|it| !it.is_empty())?;
+        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let mut children = items.iter().filter_map(Bson::as_document).filter(|it| !it.is_empty());
+        match rests.iter().all(|it| it.is_empty()) {
+            true => children.next().map(|_| name.clone()),
+            false => children.find_map(|it| emptied(it, &rests)).map(|path| format!("{name}.{path}")),
+        }
+    })
+}
+
 /// As in the original, a listed document keeps only its listed fields.
 fn allow(document: &mut Document, paths: &[&[String]]) {
     retain(document, &|name, value| {
-        let steps = || paths.iter().filter_map(|path| path.split_first());
-        if steps().any(|(first, _)| first == "**" || has_prefix(name, first)) {
-            return true;
-        }
-        let rests = Vec::from_iter(steps().filter(|(first, _)| *first == name || *first == "*").map(|(_, rest)| rest));
+        let Some(rests) = below(name, paths) else { return true };
         children(value).for_each(|child| allow(child, &rests));
         !rests.is_empty()
     });

@@ -1,6 +1,6 @@
 //! The write model strategies, for records that are documents.
 
-use connect_api::{Config, ConfigError, Error, Result, Warnings};
+use connect_api::{Config, ConfigError, Error, Result};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::documents::{Documents, Side};
@@ -8,6 +8,7 @@ use super::ids::Ids;
 use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, OVERWRITES, STRATEGY, TIME_FIELD};
 use super::processors::Processor;
 use super::writes::Write;
+use crate::inexact;
 use crate::mongo::{ID, simple_name};
 
 const DELETE_BY_KEY: &str = "DeleteOneDefaultStrategy";
@@ -33,7 +34,7 @@ pub(super) struct Strategy {
     class: String,
     deletes: bool,
     deletes_by_fields: bool,
-    warnings: Warnings,
+    config: Config,
 }
 
 impl Strategy {
@@ -55,7 +56,7 @@ impl Strategy {
             class: class.to_owned(),
             deletes,
             deletes_by_fields,
-            warnings: config.warnings().clone(),
+            config: config.clone(),
         })
     }
 
@@ -65,8 +66,8 @@ impl Strategy {
             && let Some(id) = documents.get(Side::Value)?.and_then(|it| it.get(ID).cloned())
             && self.ids.make(documents).ok() != Some(id)
         {
-            self.warnings
-                .warn(OVERWRITES, "a value's `_id` differs from its key's, so its tombstone may miss it; set this key");
+            let message = "a value's `_id` differs from its key's, so its tombstone may miss it; set this key";
+            inexact::report(&self.config, OVERWRITES, message)?;
         }
         match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
             (None, _) if self.deletes => Write::delete(self.key(self.ids.make(documents)?, self.deletes_by_fields)?),
@@ -90,11 +91,15 @@ impl Strategy {
             value.remove(ID).ok_or_else(|| Error::data("a post processor has removed `_id`; keep it in the list"))?;
         if id == Bson::Null {
             let message = "all values whose `_id` is null are written to one document";
-            self.warnings.warn(ID_STRATEGY, format_args!("{message}; set `{OVERWRITES}=true`"));
+            inexact::report(&self.config, ID_STRATEGY, format_args!("{message}; set `{OVERWRITES}=true`"))?;
         }
         let key = self.key(id, self.class.contains("BusinessKey"))?;
         if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
-            self.warnings.warn(STRATEGY, "a field whose name has a dot was written as a path");
+            inexact::report(
+                &self.config,
+                STRATEGY,
+                "a field whose name has a dot is written as a path; replace the document instead",
+            )?;
         }
         if self.class.starts_with("Delete") {
             Write::delete(key)

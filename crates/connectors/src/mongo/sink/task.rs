@@ -6,7 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use connect_api::{Error, ErrorKind, Result, SinkRecord, SinkTask, TaskContext, TaskHost, TopicPartition, async_trait};
+use connect_api::{
+    CommittedOffset, Error, ErrorKind, Result, SinkRecord, SinkTask, TaskContext, TaskHost, TopicPartition, async_trait,
+};
 use mongodb::ClientSession;
 use mongodb::bson::raw::CString;
 use mongodb::bson::{Bson, Document, RawArrayBuf, RawDocument, doc};
@@ -49,6 +51,10 @@ pub(super) struct WriteTask {
     routes: Routes,
     worker_tolerates: bool,
     write_concern: Document,
+    /// It marks the commands of all tasks of the connector.
+    comment: String,
+    /// Whether a command may be running that the session does not order before the next one.
+    must_wait: bool,
     /// `None` if the server has no retryable writes.
     session: Option<ClientSession>,
     txn_number: i64,
@@ -89,6 +95,8 @@ impl WriteTask {
             session: if retries { Some(client.driver.start_session().await.map_err(failure)?) } else { None },
             worker_tolerates: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all"),
             write_concern: write_concern(&client),
+            comment: format!("vltava-connect {}", context.connector.name),
+            must_wait: true,
             host: context.host,
             client,
             routes,
@@ -125,6 +133,10 @@ impl WriteTask {
                         |write| Pending { record: index, route: route.clone(), namespace: namespace.clone(), write };
                     self.pending.extend(writes.into_iter().map(pending));
                 }
+                Err(error) if error.kind == ErrorKind::Fatal => {
+                    let origin = &record.origin;
+                    return Err(error.context(format!("{} at offset {}", origin.partition, origin.offset)));
+                }
                 Err(error) => self.reject(&route, record, error).await?,
             }
         }
@@ -147,6 +159,7 @@ impl WriteTask {
         let (count, first) = (self.next_count(), &self.pending[0]);
         let ((database, collection), (name, list)) = (&first.namespace, first.write.command);
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
+        command.insert("comment", &self.comment);
         if self.session.is_some() {
             command.insert("txnNumber", self.txn_number);
         }
@@ -227,6 +240,10 @@ impl WriteTask {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
         while let Some(Pending { route, namespace, .. }) = self.pending.front() {
             let route = route.clone();
+            if self.must_wait {
+                super::running::wait(&self.client, &route.config, &self.comment).await?;
+                self.must_wait = false;
+            }
             if route.config.get(TIME_FIELD).is_some() && !self.time_series.contains(namespace) {
                 timeseries::create(&self.client, namespace, &route.config).await?;
                 if self.time_series.len() >= MAX_KNOWN_TIME_SERIES {
@@ -250,6 +267,11 @@ impl WriteTask {
 
 #[async_trait]
 impl SinkTask for WriteTask {
+    async fn open(&mut self, _: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
+        self.must_wait = true;
+        Ok(())
+    }
+
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let batch = Vec::from_iter(records.iter().map(|it| (it.origin.partition.clone(), it.origin.offset)));
         if std::mem::take(&mut self.batch) != batch || batch.is_empty() {
@@ -258,6 +280,7 @@ impl SinkTask for WriteTask {
         let outcome = self.write(records).await;
         if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Retriable) {
             self.batch = batch;
+            self.must_wait |= self.session.is_none();
         }
         outcome
     }

@@ -190,10 +190,23 @@ async fn collections(client: &Client, database: &str, only: Option<&str>) -> Dri
 }
 
 /// The start of the oplog, if the user may read it, and whether that entry has initiated the replica set.
-pub(super) async fn oldest_change(client: &Client) -> Option<(Timestamp, bool)> {
-    let find = encode(&doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1, "o.msg": 1}}).ok()?;
-    let response = client.command("local", find, None).await.ok()?;
-    let entry = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()?;
-    let message = entry.get_document("o").and_then(|it| it.get_str("msg"));
-    Some((entry.get_timestamp("ts").ok()?, message.ok() == Some("initiating set")))
+pub(super) async fn oldest_change(client: &Client) -> Result<Option<(Timestamp, bool)>> {
+    let find = doc! {"find": "oplog.rs", "limit": 1, "projection": {"ts": 1, "o.msg": 1}};
+    Ok(client.if_allowed("local", find).await?.and_then(|response| {
+        let entry = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")?.get_document(0)).ok()?;
+        let message = entry.get_document("o").and_then(|it| it.get_str("msg"));
+        Some((entry.get_timestamp("ts").ok()?, message.ok() == Some("initiating set")))
+    }))
+}
+
+/// When the replica set was initiated. Once that has left the oplog, the server itself rejects older tokens.
+pub(super) async fn initiation(client: &Client) -> Result<Option<Timestamp>> {
+    if let Some((time, is_initiation)) = oldest_change(client).await? {
+        return Ok(is_initiation.then_some(time));
+    }
+    // The replica set's id starts with the second of its creation. `$replData` is undocumented, so it may be absent.
+    Ok(client.if_allowed("admin", doc! {"ping": 1, "$replData": 1}).await?.and_then(|response| {
+        let id = response.get_document("$replData").and_then(|it| it.get_object_id("replicaSetId")).ok()?;
+        Some(Timestamp { time: u32::from_be_bytes(*id.bytes().first_chunk()?), increment: 0 })
+    }))
 }

@@ -21,10 +21,13 @@ enum Format {
 struct Output {
     format: Format,
     converter: Converter,
+    side: &'static str,
+    /// Whether a schema describes the event instead of its document.
+    has_events: bool,
 }
 
 impl Output {
-    fn new(config: &Config, side: &str) -> Result<Output, ConfigError> {
+    fn new(config: &Config, side: &'static str) -> Result<Output, ConfigError> {
         let mut key = format!("output.schema.{side}");
         let format = match config.text(&format!("output.format.{side}")) {
             "json" => Format::Json(Schema::of(Type::String)),
@@ -42,11 +45,21 @@ impl Output {
             _ => Style::Legacy,
         };
         let has_paths = matches!(format, Format::Given(_));
-        Ok(Output { format, converter: Converter { writer: Writer::new(style), selects, has_paths, key } })
+        let converter = Converter { writer: Writer::new(style), selects, has_paths, is_event: false, key };
+        Ok(Output { format, converter, side, has_events: side == "key" || !config.flag(FULL_ONLY) })
+    }
+
+    /// Reports what the last call of `data` has changed.
+    fn report_changes(&mut self, config: &Config) -> Result<()> {
+        self.converter.writer.changes.0.drain(..).try_for_each(|(kind, message)| {
+            let subject = format!("output.format.{} ({kind})", self.side);
+            crate::inexact::report(config, &subject, format_args!("{message}; use `bson`"))
+        })
     }
 
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
         let (converter, value) = (&mut self.converter, RawBsonRef::Document(document));
+        converter.is_event = self.has_events;
         let schema = match &mut self.format {
             Format::Json(schema) => return Ok(Data::new(schema.clone(), converter.writer.text(value)?)),
             Format::Bson(schema) => return Ok(Data::new(schema.clone(), Bytes::copy_from_slice(document.as_bytes()))),
@@ -134,19 +147,16 @@ impl Records {
             (None, None) => return Err(Error::fatal("`pipeline` must keep the `_id` of each event")),
         };
         let data = value.map_or(Ok(Data::NULL), |it| self.value.data(it, &self.config));
-        if std::mem::take(&mut self.value.converter.writer.is_ambiguous) {
-            self.config.warnings().warn(
-                "output.format.value",
-                "a field's name starts with `$`, so its JSON may be read as a type; use `bson`",
-            );
-        }
-        if std::mem::take(&mut self.value.converter.writer.has_untyped_pointer) {
-            self.config.warnings().warn(FORMATTER, "a DBPointer was written as a document; use ExtendedJson");
-        }
         match data.and_then(|it| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, it) })) {
-            Ok(record) => Ok(Some(record)),
+            Ok(record) => {
+                let reported = self.key.report_changes(&self.config).and(self.value.report_changes(&self.config));
+                reported.map(|()| Some(record)).map_err(|error| error.context(position()))
+            }
             Err(error) if tolerates_errors(&self.config) => {
                 skip(&error.message);
+                for output in [&mut self.key, &mut self.value] {
+                    output.converter.writer.changes.0.clear();
+                }
                 Ok(self.dead_letter(readable(key), value.map_or_else(|| "{}".to_owned(), readable)))
             }
             Err(error) => {

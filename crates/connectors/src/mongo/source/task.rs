@@ -17,6 +17,7 @@ use super::fragments::Fragments;
 use super::queries::{self, Queries, Start};
 use super::records::Records;
 use super::{keys, offset};
+use crate::inexact;
 use crate::mongo::client::{self, Client, DriverResult, Topology, failure};
 use crate::mongo::json::{Style, to_text};
 use crate::mongo::{ID, Namespace, TOLERANCE, tolerates_errors};
@@ -90,13 +91,16 @@ impl ChangeTask {
         }
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
         let was_copying = stored.as_ref().is_some_and(|it| it.contains_key(offset::COPY));
-        if was_copying {
-            let outcome = match (keys::copies(&config), &resume) {
-                (false, _) => "stays incomplete",
-                (true, Some(_)) => "starts again, so documents repeat",
-                (true, None) => "starts again; its offset has no token, so deletes since its first start are missing",
-            };
-            config.warnings().warn("startup.mode", format_args!("an interrupted copy {outcome}"));
+        match (was_copying, keys::copies(&config), &resume) {
+            (false, ..) => {}
+            (_, false, _) => inexact::report(&config, "startup.mode", "an interrupted copy stays incomplete")?,
+            (.., Some(_)) => {
+                config.warnings().warn("startup.mode", "an interrupted copy starts again, so documents repeat")
+            }
+            (.., None) => {
+                let message = "an interrupted copy has no token, so deletes since its first start are missing";
+                inexact::report(&config, "startup.mode", message)?;
+            }
         }
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
         let token = match resume {
@@ -244,12 +248,14 @@ impl ChangeTask {
     }
 
     /// A replica set that was initiated again, as after a restore, accepts an older token although it lacks the changes.
-    async fn is_oplog_replaced(&mut self) -> bool {
+    async fn is_oplog_replaced(&mut self) -> Result<bool> {
         if std::mem::replace(&mut self.is_oplog_checked, true) {
-            return false;
+            return Ok(false);
         }
-        let Some((start, true)) = queries::oldest_change(&self.client).await else { return false };
-        offset::time(&self.token).is_some_and(|time| time < start && Some(time) > self.queries.start_time)
+        // After an error, the response is dropped, so the stream must be opened again.
+        let start = queries::initiation(&self.client).await.inspect_err(|_| self.cursor = None)?;
+        let time = offset::time(&self.token);
+        Ok(time < start && time > self.queries.start_time)
     }
 
     async fn handle_gap(&mut self, error: Error) -> Result<SourceBatch> {
@@ -260,7 +266,7 @@ impl ChangeTask {
             )));
         }
         self.cursor = None;
-        let oldest = queries::oldest_change(&self.client).await.map_or(Start::Now, |(time, _)| Start::At(time));
+        let oldest = queries::oldest_change(&self.client).await?.map_or(Start::Now, |(time, _)| Start::At(time));
         let next = match locate(&self.queries, &self.client, oldest).await {
             // Tokens sort by their time.
             Ok((token, _)) if token.get_str("_data").ok() > self.token.get_str("_data").ok() => token,
@@ -291,14 +297,14 @@ impl SourceTask for ChangeTask {
             let current = self.queries.namespaces(&self.client).await?;
             if let Some((database, name)) = copy.all.iter().find(|it| current.binary_search(it).is_err()) {
                 let message = format!("{database}.{name} was renamed or dropped, so its copy may be incomplete");
-                self.config.warnings().warn("database", message);
+                inexact::report(&self.config, "database", message)?;
             }
             self.copy = None;
             self.host.set_detail("copy", serde_json::Value::Null);
             return self.batch(Vec::new(), &self.token);
         }
         match self.read().await {
-            Ok(Some(response)) => match self.is_oplog_replaced().await {
+            Ok(Some(response)) => match self.is_oplog_replaced().await? {
                 true => self.handle_gap(Error::failed("the replica set was initiated after the token")).await,
                 false => self.convert(response, 0),
             },

@@ -5,7 +5,11 @@ use std::collections::HashMap;
 use connect_api::{Bytes, Decimal, Error, Loss, Result, Schema, Struct, Type, Value, json};
 use mongodb::bson::{Decimal128, RawBsonRef, RawDocument};
 
+use crate::mongo::changes::{Changes, DUPLICATE, INCREMENT, NEGATIVE_ZERO, SUBTYPE};
 use crate::mongo::json::Writer;
+
+/// The server's timestamps and UUIDs in an event. They are no part of the copy.
+const METADATA: [&str; 5] = ["clusterTime", "commitTimestamp", "collectionUUID", "lsid", "operationDescription"];
 
 pub(super) struct Converter {
     pub writer: Writer,
@@ -13,6 +17,8 @@ pub(super) struct Converter {
     pub selects: bool,
     /// Whether a field's name can be a path. In an inferred schema, it is always a stored name.
     pub has_paths: bool,
+    /// Whether the next struct is a change event.
+    pub is_event: bool,
     /// The configuration key of the schema.
     pub key: String,
 }
@@ -44,9 +50,17 @@ impl Converter {
                 let text = self.writer.text(value)?;
                 if text.starts_with('"') { json::parse(&text.to_owned().into())? } else { text.into() }
             }
-            (Type::Bytes, B::Decimal128(number)) if schema.logical().is_some() => decimal(number)?.into(),
+            (Type::Bytes, B::Decimal128(number)) if schema.logical().is_some() => {
+                let decimal = decimal(number)?;
+                let is_negative = i128::from_le_bytes(number.bytes()) < 0;
+                self.writer.changes.note_if(is_negative && !decimal.to_java_string().starts_with('-'), NEGATIVE_ZERO);
+                decimal.into()
+            }
             (Type::Bytes, B::String(text)) => Bytes::copy_from_slice(text.as_bytes()).into(),
-            (Type::Bytes, B::Binary(binary)) => Bytes::copy_from_slice(binary.bytes).into(),
+            (Type::Bytes, B::Binary(binary)) => {
+                self.writer.changes.note_if(u8::from(binary.subtype) != 0, SUBTYPE);
+                Bytes::copy_from_slice(binary.bytes).into()
+            }
             (Type::Bytes, B::Document(document)) => Bytes::copy_from_slice(document.as_bytes()).into(),
             (Type::Array(item), B::Array(items)) => {
                 let items = items.into_iter().map(|it| self.convert(item, it.map_err(Error::data)?));
@@ -58,7 +72,7 @@ impl Converter {
                 Value::Map(entries.collect::<Result<_>>()?)
             }
             (Type::Struct(_), B::Document(document)) => self.structure(schema, document)?,
-            (kind, _) => number(schema, value).ok_or_else(|| {
+            (kind, _) => number(schema, value, &mut self.writer.changes).ok_or_else(|| {
                 Error::data(format!(
                     "this {:?} does not fit the type {}; change the schema",
                     value.element_type(),
@@ -72,9 +86,11 @@ impl Converter {
         let (mut unused, mut values) = (HashMap::new(), Vec::with_capacity(schema.fields().len()));
         for member in members(document) {
             let (name, value) = member?;
-            Loss::DuplicateKey.note_if(unused.insert(name, value).is_some());
+            self.writer.changes.note_if(unused.insert(name, value).is_some(), DUPLICATE);
         }
+        let is_event = std::mem::take(&mut self.is_event);
         for field in schema.fields() {
+            let noted = self.writer.changes.0.len();
             let at_path = if self.has_paths { nested(document, &field.name)? } else { None };
             let value = match (unused.remove(&*field.name).or(at_path), &field.schema.default) {
                 (Some(value), _) => self.convert(&field.schema, value),
@@ -82,6 +98,9 @@ impl Converter {
                 (None, None) if field.schema.optional => Ok(Value::Null),
                 (None, None) => Err(Error::data("it is missing; make it optional")),
             };
+            if is_event && METADATA.contains(&&*field.name) {
+                self.writer.changes.0.truncate(noted);
+            }
             values.push(value.map_err(|error| error.context(format_args!("field `{}`", field.name)))?);
         }
         Loss::DroppedField.note_if(!self.selects && !unused.is_empty());
@@ -89,18 +108,22 @@ impl Converter {
     }
 }
 
-fn number(schema: &Schema, value: RawBsonRef<'_>) -> Option<Value> {
+fn number(schema: &Schema, value: RawBsonRef<'_>, changes: &mut Changes) -> Option<Value> {
     let integer = match (value, &schema.kind) {
         (RawBsonRef::Double(number), Type::Float64) => return Some(number.into()),
         (RawBsonRef::Double(number), Type::Float32) => {
             return json::float(&connect_api::java_float(number)).map(Value::Float32);
         }
-        (RawBsonRef::Double(number), _) if number.fract() == 0.0 => i64::try_from(number as i128).ok()?,
+        (RawBsonRef::Double(number), _) if number.fract() == 0.0 => {
+            changes.note_if(number == 0.0 && number.is_sign_negative(), NEGATIVE_ZERO);
+            i64::try_from(number as i128).ok()?
+        }
         (RawBsonRef::Int32(number), _) => number.into(),
         (RawBsonRef::Int64(number), _) => number,
         (RawBsonRef::DateTime(time), _) => time.timestamp_millis(),
         (RawBsonRef::Timestamp(it), _) => {
             Loss::TruncatedTime.note_if(it.increment != 0);
+            changes.note_if(it.increment != 0, INCREMENT);
             i64::from(it.time) * 1000
         }
         _ => return None,

@@ -1,0 +1,35 @@
+//! Waits for the connector's running commands. The server finishes a write even if its client has gone, so an earlier
+//! task's command could otherwise replace a newer document.
+
+use std::time::Duration;
+
+use connect_api::{Config, Error, Result};
+use mongodb::bson::{Document, doc};
+use tokio::time::Instant;
+
+use crate::mongo::client::{Client, URI};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until the current commands with this comment have ended. Listing a user's own commands needs no privilege.
+pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Result<()> {
+    let (deadline, mut filter) = (Instant::now() + TIMEOUT, doc! {"command.comment": comment});
+    while Instant::now() < deadline {
+        let group = doc! {"$group": {"_id": null, "ids": {"$push": "$opid"}}};
+        let pipeline = vec![doc! {"$currentOp": {"localOps": true}}, doc! {"$match": &filter}, group];
+        let command = doc! {"aggregate": 1, "pipeline": pipeline, "cursor": {}};
+        let Some(response) = client.if_allowed("admin", command).await? else {
+            let message = "the server rejects `$currentOp`, so a stalled write of an earlier task could replace a newer \
+                document; check `server.api.strict`";
+            return crate::inexact::report(config, &format!("{URI} ($currentOp)"), message);
+        };
+        let batch = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")).map_err(Error::failed)?;
+        let Ok(running) = batch.get_document(0) else { return Ok(()) };
+        filter.insert("opid", doc! {"$in": Document::try_from(running).map_err(Error::failed)?.remove("ids")});
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::failed(format!(
+        "an earlier write with the comment `{comment}` is still running; check `db.currentOp()`"
+    )))
+}
