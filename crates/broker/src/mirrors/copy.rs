@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, TimestampMs, Uuid};
 use wire::{Records, fetch_response, metadata_response};
 
-use super::gaps::Gaps;
+use super::gaps::{self, Gaps};
 use super::settings::MirrorSettings;
 use super::{Key, SharedProgress, source, tombstones};
 use crate::directories::Directories;
@@ -82,6 +82,8 @@ pub(super) struct Progress {
     newest_ms: TimestampMs,
     /// A high watermark that the copy has not reached yet, with its time.
     pending: Option<(Offset, TimestampMs)>,
+    /// Set until a new or marked copy has caught up: the batches from this offset on were requested at this time or later.
+    first_copy: Option<(Offset, TimestampMs)>,
     /// See [`key::STARTED`].
     has_started: bool,
     pub(super) error: Str,
@@ -102,6 +104,7 @@ impl Progress {
             caught_up_ms: None,
             newest_ms: -1,
             pending: None,
+            first_copy: gaps::is_marked(stored, partition).then(|| (0, stored.number(key::COMPLETE_MS))),
             has_started: i64::from(partition) < stored.number(key::STARTED),
             error: Str::EMPTY,
             has_failed: false,
@@ -125,13 +128,26 @@ impl Progress {
         self.error.is_empty() && self.caught_up_ms >= Some(self.gaps.seen_ms)
     }
 
+    /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It cannot
+    /// find every missed marker, so the time still counts from the fetch of the oldest open transaction.
+    fn advance_first_copy(&mut self, open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
+        let Some((offset, since_ms)) = self.first_copy else { return };
+        if open.is_none_or(|start| start >= offset) {
+            self.complete_ms = self.complete_ms.max(if open.is_some() { since_ms } else { sent_ms });
+            self.first_copy = Some((end, sent_ms));
+        }
+    }
+
     fn observe(&mut self, source_end: Offset, log_end: Offset, at_ms: TimestampMs) {
         if std::mem::replace(&mut self.source_end, source_end) != source_end {
             self.moved_at = tasks::now();
         }
         let reached = self.pending.take_if(|(end, _)| *end <= log_end).map(|(_, at_ms)| at_ms);
         if let Some(at_ms) = (log_end >= source_end).then_some(at_ms).or(reached) {
-            (self.caught_up_ms, self.complete_ms, self.has_started) = (Some(at_ms), at_ms, true);
+            (self.caught_up_ms, self.has_started) = (Some(at_ms), true);
+            if log_end >= source_end || self.first_copy.is_none() {
+                (self.complete_ms, self.first_copy) = (at_ms, None);
+            }
         }
         self.pending.get_or_insert((source_end, at_ms));
         if !self.has_failed {
@@ -363,10 +379,8 @@ impl Cursor {
             bytes.end += size;
             count += header.count().max(0) as u64;
         }
+        self.note_first_copy(round, is_new);
         let mut progress = self.assigned.progress.lock();
-        if is_new {
-            progress.complete_ms = round.sent_ms;
-        }
         let is_late = self.assigned.tombstone_ms.is_some_and(|kept| round.sent_ms - progress.complete_ms > kept);
         if has_gap && !is_new && !round.settings.allows_compaction_gaps {
             if is_late {
@@ -379,6 +393,21 @@ impl Cursor {
         progress.newest_ms = newest_ms.unwrap_or(progress.newest_ms);
         let restart_at = Some(start).filter(|start| *start != self.end);
         Ok((SourceBatches { records: records.slice(bytes), from: self.end, to: next, restart_at, log_start: 0 }, count))
+    }
+
+    fn note_first_copy(&self, round: &Round<'_>, is_new: bool) {
+        let Assigned { partition, progress, tombstone_ms, .. } = &self.assigned;
+        if is_new {
+            let mut progress = progress.lock();
+            (progress.complete_ms, progress.first_copy) = (round.sent_ms, Some((0, round.sent_ms)));
+        } else if !round.settings.follows_log_start && partition.log().options().delete {
+            // The comparison cannot check the values before the source's log start offset.
+            progress.lock().first_copy = None;
+        } else if tombstone_ms.is_some() && progress.lock().first_copy.is_some() {
+            let Ok(producers) = partition.log().active_producers() else { return };
+            let open = producers.iter().filter_map(|it| it.transaction_start).min();
+            progress.lock().advance_first_copy(open, self.end, round.sent_ms);
+        }
     }
 
     /// Compaction changes a batch's records, but not its offsets, leader epoch and producer.

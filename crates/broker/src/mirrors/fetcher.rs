@@ -11,9 +11,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use types::{ErrorCode, NO_EPOCH, Str, Uuid};
 use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
-use wire::{ApiKey, FetchRequest, FetchResponse};
+use wire::{ApiKey, FetchRequest, FetchResponse, Records, fetch_response};
 
 use super::copy::{Assigned, Cursor, Round, Stop};
+use super::settings::MirrorSettings;
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
 use super::{Mirrors, Result, Running, configs, gaps, tombstones};
 use crate::peers::{Address, Connection, PeerError};
@@ -137,7 +138,8 @@ impl Fetcher {
             source::check(response.error_code, "Read on the topic")?;
             self.session.accepted(response.session_id);
             let (bytes, out_of_range) = self.apply(&response, sent_ms);
-            let pause = tasks::millis(response.throttle_time_ms).max(self.charge(bytes));
+            self.running.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let pause = tasks::millis(response.throttle_time_ms).max(self.charge(&response));
             drop(response);
             if bytes == 0 {
                 connection.release_buffer();
@@ -174,9 +176,10 @@ impl Fetcher {
         }
     }
 
-    /// Counts copied bytes. Returns how long `bytes.per.second` delays the next fetch.
-    fn charge(&self, bytes: u64) -> Duration {
-        self.running.bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Returns how long `bytes.per.second` delays the next fetch. Batches that were not appended count too.
+    fn charge(&self, response: &FetchResponse) -> Duration {
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let bytes: u64 = partitions.map(|it| records_of(it).len() as u64).sum();
         let rate = self.source.settings.bytes_per_second as f64;
         if rate == 0.0 || bytes == 0 {
             return Duration::ZERO;
@@ -216,8 +219,7 @@ impl Fetcher {
             ..Default::default()
         });
         let by_memory = self.memory_bytes / self.mirrors.fetchers.load(Ordering::Relaxed).max(1) as i64;
-        let by_rate =
-            Some(self.source.settings.bytes_per_second).filter(|rate| *rate > 0).map_or(MAX_BYTES, |rate| rate / 4);
+        let by_rate = max_bytes_by_rate(&self.source.settings);
         let max_wait = self.session.deadline().map_or(MAX_WAIT, |due| due.saturating_sub(now).min(MAX_WAIT));
         FetchRequest {
             max_wait_ms: max_wait.as_millis().max(1) as i32,
@@ -296,7 +298,19 @@ impl Fetcher {
     }
 }
 
-async fn exchange(
+/// A response may use a quarter of a second of `bytes.per.second`.
+pub(super) fn max_bytes_by_rate(settings: &MirrorSettings) -> i64 {
+    Some(settings.bytes_per_second).filter(|rate| *rate > 0).map_or(MAX_BYTES, |rate| rate / 4)
+}
+
+pub(super) fn records_of(fetched: &fetch_response::Partition) -> &[u8] {
+    match &fetched.records {
+        Some(Records::Bytes(records)) => records,
+        _ => &[],
+    }
+}
+
+pub(super) async fn exchange(
     connection: &mut Connection,
     version: i16,
     request: &FetchRequest,

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::image::mirror::TopicState;
+use metadata::image::mirror::{MirroredTopic, TopicState};
 use types::{LeaderEpoch, Offset, Str, TimestampMs};
 
 use super::copy::{Assigned, Stop};
@@ -20,6 +20,8 @@ use crate::tasks;
 const MARK_PREFIX: &str = "gaps.unchecked.";
 const INTERVAL: Duration = Duration::from_millis(500);
 const ERROR_BACKOFF: Duration = Duration::from_secs(5);
+/// How often a long round stores its results.
+const UNMARK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What a leader knows about the gaps of its partition.
 #[derive(Debug, Default)]
@@ -27,6 +29,10 @@ pub(super) struct Gaps {
     /// The end offset and the time of the last response with a gap.
     end: Offset,
     pub(super) seen_ms: TimestampMs,
+    /// The number of such responses.
+    pub(super) count: u64,
+    /// Why the comparison makes no progress.
+    pub(super) error: Option<Str>,
     /// The leader epoch in which this broker has stored the mark.
     marked_in: Option<LeaderEpoch>,
     /// The leader epoch and the end offset of the last comparison that found no difference.
@@ -36,7 +42,7 @@ pub(super) struct Gaps {
 impl Gaps {
     /// Records a response with a gap. Returns whether it may be appended.
     pub(super) fn admit(&mut self, epoch: LeaderEpoch, end: Offset, now_ms: TimestampMs) -> bool {
-        (self.end, self.seen_ms) = (end, now_ms);
+        (self.end, self.seen_ms, self.count) = (end, now_ms, self.count + 1);
         self.marked_in == Some(epoch)
     }
 
@@ -51,6 +57,20 @@ fn mark_of(partition: &Assigned) -> String {
 
 fn marked(topic: &LocalTopic) -> impl Iterator<Item = i32> {
     topic.stored.entries().keys().filter_map(|name| name.strip_prefix(MARK_PREFIX)?.parse().ok())
+}
+
+pub(super) fn is_marked(stored: &MirroredTopic, partition: i32) -> bool {
+    !stored.text(&format!("{MARK_PREFIX}{partition}")).is_empty()
+}
+
+/// Reports a comparison of this broker that makes no progress, unless the copy has an error of its own.
+pub(super) fn problem(running: &Running) -> Option<Str> {
+    running.progress.lock().iter().find_map(|((topic, number), (_, progress))| {
+        let progress = progress.lock();
+        let error = progress.gaps.error.as_ref().filter(|_| progress.error.is_empty())?;
+        let remedy = "the mirror keeps trying, and compaction.gaps.allowed=true skips the check";
+        Some(format!("cannot check {topic}-{number} for missed tombstones: {error}; {remedy}").into())
+    })
 }
 
 /// The blocker of a promotion, and the warning of a failover.
@@ -95,7 +115,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             changed.await;
             continue;
         }
-        let mut has_error = false;
+        let (mut has_error, mut unmark_at) = (false, tasks::now() + UNMARK_INTERVAL);
         for it in led(&mirrors, &running, &view, &topics) {
             let is_checked = are_allowed || it.progress.lock().gaps.are_checked(it.epoch);
             if is_checked || !it.progress.lock().has_passed_gaps() {
@@ -105,9 +125,12 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                 Ok(end) => it.progress.lock().gaps.compared = Some((it.epoch, end)),
                 Err(Stop::Retry(error)) => {
                     tracing::warn!(partition = %it.partition, %error, "cannot check a mirror for missed tombstones");
-                    has_error = true;
+                    (has_error, it.progress.lock().gaps.error) = (true, Some(error));
                 }
                 Err(stop) => it.note(&stop),
+            }
+            if tasks::now() >= unmark_at && unmark(&mirrors, &running, are_allowed).await.is_ok() {
+                unmark_at = tasks::now() + UNMARK_INTERVAL;
             }
         }
         // The next round tries again.
@@ -123,7 +146,7 @@ async fn unmark(mirrors: &Mirrors, running: &Running, are_allowed: bool) -> Resu
     for it in led(mirrors, running, &view, &view.topics_in(TopicState::Mirroring)) {
         let gaps = &mut it.progress.lock().gaps;
         if are_allowed || gaps.are_checked(it.epoch) {
-            gaps.marked_in = None;
+            (gaps.marked_in, gaps.error) = (None, None);
             updates.extend(view.topics.get(&it.key.0).map(|topic| topic.update(vec![removal(&mark_of(&it))])));
         }
     }

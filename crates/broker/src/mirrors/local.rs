@@ -12,7 +12,7 @@ use types::{ErrorCode, NO_OFFSET, Offset, Str};
 use wire::mirror_report::Replica;
 use wire::{MirrorReport, MirrorTask};
 
-use super::{METADATA_TIMEOUT, Mirrors, Result, Running, invalid, unavailable};
+use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable};
 use crate::partition::{AppendError, Partition, Unacknowledged};
 use crate::tasks;
 
@@ -59,6 +59,7 @@ impl Mirrors {
             STATUS => {
                 report.replicas = partitions.iter().map(|it| self.replica(&running, it)).collect();
                 running.sync.lock().add_to(&mut report);
+                report.problems.extend(gaps::problem(&running));
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,

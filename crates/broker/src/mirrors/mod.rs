@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ partition/mirror.rs
-//!                    gaps ─▶ compare
+//!                    gaps ─▶ compare ─▶ committed
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
 //!  any broker:       admin ─▶ describe, promote, failback
 //! ```
@@ -15,6 +15,7 @@ mod acls;
 mod admin;
 mod assign;
 mod cleanup;
+mod committed;
 mod compare;
 mod configs;
 mod copy;
