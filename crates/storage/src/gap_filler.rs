@@ -2,7 +2,8 @@
 //!
 //! It aborts the transactions whose markers may have been in the gap. Otherwise `read_committed` consumers could get
 //! aborted records. A transaction for whose marker the gap has no offset gets only an index entry, which ends at the
-//! gap's first offset. So a fetch response must not continue past this segment.
+//! gap's first offset. So a fetch response must not continue past this segment, and the caller must remove that
+//! transaction's records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,6 +28,8 @@ pub struct GapFiller {
     pub indexes: [Bytes; 5],
     /// The log's leader epochs up to the end of the gap.
     pub history: Vec<(LeaderEpoch, Offset)>,
+    /// The aborted transactions that have no marker, each with its producer id and the offsets that it spans.
+    pub unmarked: Vec<(i64, Range<Offset>)>,
 }
 
 impl GapFiller {
@@ -52,13 +55,14 @@ impl GapFiller {
         open.retain(|it| it.transaction_start.is_some() && next_start(it.producer_id) >= gap.start);
         open.sort_by_key(|it| next_start(it.producer_id));
         let (mut batches, mut aborted) = (Vec::new(), AbortedList::default());
-        let mut last_offset = gap.start;
+        let (mut last_offset, mut unmarked) = (gap.start, Vec::new());
         for producer in open {
             let (producer_id, first_offset) = (producer.producer_id, producer.transaction_start?);
             let entry = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
             // A later marker would also end the producer's next transaction.
             if last_offset >= next_start(producer_id) {
                 aborted.entries.push(AbortedTransaction { last_offset: gap.start, ..entry });
+                unmarked.push((producer_id, first_offset..gap.start));
                 continue;
             }
             let marker =
@@ -77,6 +81,6 @@ impl GapFiller {
         // The older snapshot only makes a reader look for markers in more segments.
         let (epochs, producers) = (epoch_file::encode(history.iter().copied()), producers_before.to_vec());
         let indexes = index.finish(StartState { offset: gap.end, epochs, producers }, &aborted);
-        Some(GapFiller { batches, indexes, history })
+        Some(GapFiller { batches, indexes, history, unmarked })
     }
 }

@@ -15,6 +15,7 @@ mod restore;
 mod segments;
 mod survey;
 mod sweeper;
+mod unmarked;
 mod uploader;
 
 pub use restore::{Restore, RestoreError, Restored, RestoredPartition};

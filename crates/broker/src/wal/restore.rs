@@ -24,6 +24,7 @@ use super::objects::{self, MAX_BACKUP_BYTES};
 use super::receipts::{self, Receipts};
 use super::segments::{self, Filler};
 use super::survey::survey;
+use super::unmarked::Unmarked;
 use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
 use crate::fetchers::Downloads;
 use crate::format::{Format, FormatError, directories};
@@ -138,6 +139,7 @@ struct Backup {
     offsets: BTreeMap<i32, Vec<GroupRecord>>,
     receipts: Receipts,
     fillers: Vec<(Key, Filler)>,
+    unmarked: Vec<Unmarked>,
     report: Restored,
 }
 
@@ -315,6 +317,7 @@ impl Backup {
             offsets: BTreeMap::new(),
             receipts,
             fillers: Vec::new(),
+            unmarked: Vec::new(),
             report,
         })
     }
@@ -354,6 +357,10 @@ impl Backup {
         }
         for object in &self.report.unreadable {
             segments::set_aside(store, object).await?;
+        }
+        // Before the fillers, because a repeated restore finds no gap once they exist.
+        for unmarked in &self.unmarked {
+            unmarked.remove(store).await?;
         }
         for (key, filler) in &self.fillers {
             store.put(&objects::keep(*key, self.ends[key].1.saturating_add(1)), Default::default()).await?;
@@ -406,9 +413,13 @@ impl Backup {
             for inventory in found.partitions {
                 let (plan, id) = (inventory.plan(), inventory.id);
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
+                let mut unmarked = Vec::new();
                 for gap in &plan.gaps {
-                    let filler = segments::filler(store, &id, &inventory.segments, gap.clone()).await?;
+                    let filler = segments::filler(store, &id, &inventory.segments, gap.clone(), &mut unmarked).await?;
                     self.fillers.extend(filler.map(|it| (id.key(), it)));
+                }
+                if !unmarked.is_empty() {
+                    self.unmarked.push(Unmarked::new(id.clone(), &inventory.segments, plan.offsets.clone(), unmarked));
                 }
                 let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
                 report.partitions.push(RestoredPartition {

@@ -32,7 +32,7 @@ pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest,
 /// Downloads a segment. Returns the name of its object that is corrupt.
 pub(super) async fn verify(store: &Store, path: String) -> Result<Option<String>, StoreError> {
     let (suffix, result) = match read_indexes(store, &path).await {
-        Ok((manifest, _)) => (LOG_SUFFIX, verify_log(store, &format!("{path}{LOG_SUFFIX}"), &manifest).await),
+        Ok((manifest, _)) => (LOG_SUFFIX, LogReader::new(store, &path, &manifest).verify().await),
         Err(error) => (INDEXES_SUFFIX, Err(error)),
     };
     match result {
@@ -42,34 +42,69 @@ pub(super) async fn verify(store: &Store, path: String) -> Result<Option<String>
     }
 }
 
-async fn verify_log(store: &Store, name: &str, Manifest { chunks, segment, .. }: &Manifest) -> Result<(), StoreError> {
-    // The start of a batch that continues in the next chunk, and the offset after the batch before it.
-    let mut state = (Vec::new(), segment.start);
-    for chunk in 0..chunks.count() {
-        let read = || async {
-            let stored = store.get_range(name, chunks.stored(chunk)).await?;
-            let bytes = chunks.decode(chunk, stored).map_err(|error| corrupt(name, error))?;
-            let unchecked = if chunks.has_checksums() { Vec::new() } else { [&state.0[..], &bytes[..]].concat() };
-            let rest = check_batches(unchecked, state.1..segment.end);
-            rest.filter(|it| it.0.is_empty() || chunk + 1 < chunks.count())
-                .ok_or_else(|| corrupt(name, "invalid batch"))
-        };
-        state = objects::retried(read).await?;
-    }
-    Ok(())
+/// Downloads and checks the batches of a segment.
+pub(super) struct LogReader<'r> {
+    store: &'r Store,
+    name: String,
+    manifest: &'r Manifest,
+    chunk: u32,
+    /// The start of a batch that continues in the next chunk.
+    incomplete: Vec<u8>,
+    next_offset: Offset,
 }
 
-/// Returns the incomplete last batch and the next offset, if the other batches are valid and within these offsets.
-fn check_batches(mut bytes: Vec<u8>, mut offsets: Range<Offset>) -> Option<(Vec<u8>, Offset)> {
+impl<'r> LogReader<'r> {
+    pub(super) fn new(store: &'r Store, path: &str, manifest: &'r Manifest) -> LogReader<'r> {
+        let (name, next_offset) = (format!("{path}{LOG_SUFFIX}"), manifest.segment.start);
+        LogReader { store, name, manifest, chunk: 0, incomplete: Vec::new(), next_offset }
+    }
+
+    async fn download(&self, chunk: u32) -> Result<Bytes, StoreError> {
+        let stored = self.store.get_range(&self.name, self.manifest.chunks.stored(chunk)).await?;
+        self.manifest.chunks.decode(chunk, stored).map_err(|error| corrupt(&self.name, error))
+    }
+
+    /// The batches that end in the next chunk.
+    pub(super) async fn read(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        let Manifest { chunks, segment, .. } = self.manifest;
+        if self.chunk == chunks.count() {
+            return Ok(None);
+        }
+        let read = || async {
+            let bytes = [&self.incomplete[..], &self.download(self.chunk).await?[..]].concat();
+            let checked = check_batches(&bytes, self.next_offset..segment.end, chunks.has_checksums());
+            let checked = checked.filter(|it| it.0 == bytes.len() || self.chunk + 1 < chunks.count());
+            checked.map(|it| (bytes, it)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
+        };
+        let (mut bytes, (length, next_offset)) = objects::retried(read).await?;
+        (self.chunk, self.incomplete, self.next_offset) = (self.chunk + 1, bytes.split_off(length), next_offset);
+        Ok(Some(bytes))
+    }
+
+    async fn verify(mut self) -> Result<(), StoreError> {
+        for chunk in 0..self.manifest.chunks.count() {
+            if self.manifest.chunks.has_checksums() {
+                objects::retried(|| self.download(chunk)).await?;
+            } else {
+                self.read().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the length of the complete batches and the next offset, if they are valid and within these offsets.
+fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) -> Option<(usize, Offset)> {
     let mut length = 0;
-    for batch in Batches::stored(&bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
-        let batch = batch.ok().filter(|it| it.check_crc().is_ok())?;
-        if !(offsets.contains(&batch.base_offset()) && offsets.contains(&batch.last_offset())) {
+    for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+        let batch = batch.ok()?;
+        let is_within = offsets.contains(&batch.base_offset()) && offsets.contains(&batch.last_offset());
+        if !(is_verified || is_within && batch.check_crc().is_ok()) {
             return None;
         }
         (offsets.start, length) = (batch.next_offset(), length + batch.size());
     }
-    Some((bytes.split_off(length), offsets.start))
+    Some((length, offsets.start))
 }
 
 /// If the object is part of a segment, hides that segment from the brokers by renaming its manifest.
@@ -90,12 +125,13 @@ pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreEr
 /// The objects of a segment that takes the place of lost ones, in the order in which they are written.
 pub(super) type Filler = [(String, Bytes); 3];
 
-/// `None` if the gap is not between two segments, or cannot be filled.
+/// `None` if the gap is not between two segments, or cannot be filled. Adds the transactions that get no marker.
 pub(super) async fn filler(
     store: &Store,
     partition: &PartitionId,
     segments: &[Arc<Segment>],
     gap: Range<Offset>,
+    all_unmarked: &mut Vec<(i64, Range<Offset>)>,
 ) -> Result<Option<Filler>, StoreError> {
     let rank = |it: &&Arc<Segment>| (it.last_epoch(), it.generation);
     let Some(before) = segments.iter().filter(|it| it.end == gap.start).max_by_key(rank) else { return Ok(None) };
@@ -105,7 +141,8 @@ pub(super) async fn filler(
     let content = earlier.zip(later).and_then(|((_, earlier), (_, later))| {
         GapFiller::new(gap.clone(), &earlier, (&later, after.end), before.max_timestamp)
     });
-    let Some(GapFiller { batches, indexes, history, .. }) = content else { return Ok(None) };
+    let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
+    all_unmarked.extend(unmarked);
     let [one, other] = [before, after].map(|it| u128::from_be_bytes(it.id.to_bytes()));
     let segment = Segment {
         // Nodes that restore at the same time write the same objects.

@@ -8,7 +8,7 @@ use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
 
 use super::replication::diskless;
 use super::{DISKLESS, with_store};
-use crate::simulation::clients::reader;
+use crate::simulation::clients::reader::{self, What};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::tiered::scenarios::{committed, put, transact};
@@ -24,6 +24,21 @@ fn restored_with_loss(world: &World) -> World {
     let mut restored = world.restored_as(&Shape { seed: world.shape.seed + 1, ..world.shape.clone() }, "second", true);
     restored.settle();
     restored
+}
+
+/// The committed keys for a reader that goes by the markers alone, as a mirror does.
+fn committed_by_markers(world: &mut World) -> Vec<String> {
+    let mut client = world.client("mirror");
+    let found = world.complete(async move { reader::read_all(&mut client, &(TOPIC.to_owned(), 0), false).await });
+    let (mut next_marker, mut keys) = (BTreeMap::from([(-1, true)]), Vec::new());
+    for it in found.into_iter().rev() {
+        match it.what {
+            What::End { committed } => _ = next_marker.insert(it.producer.0, committed),
+            What::Record { key, .. } => keys.extend(key.filter(|_| next_marker[&it.producer.0])),
+        }
+    }
+    keys.reverse();
+    keys
 }
 
 fn flipped(bytes: &Bytes, position: usize) -> Bytes {
@@ -119,8 +134,55 @@ fn pass_a_gap(seed: u64) {
         let keys: Vec<String> = committed(&mut restored).into_iter().map(|it| it.0).collect();
         assert!(keys.iter().all(|it| allowed.contains(it)), "seed {seed}: {keys:?} exceeds {allowed:?}");
         assert!(required.iter().all(|it| keys.contains(it)), "seed {seed}: {keys:?} lacks some of {required:?}");
+        assert_eq!(committed_by_markers(&mut restored), keys, "seed {seed}");
     }
     assert!(!dry_run(&mut restored, None).unwrap().has_loss());
+}
+
+/// Transactions of five producers cross two lost segments of one offset each.
+fn pass_small_gaps(seed: u64) {
+    let mut shape = with_store(shape(1));
+    shape.settings.push(("transaction.partition.verification.enable", "false"));
+    let (mut world, random) = (cluster(&shape, &[A], &[("remote.storage.enable", "true")]), Random::seeded(seed));
+    let (mut open, mut required, mut allowed) = (<[Vec<usize>; 5]>::default(), Vec::new(), Vec::new());
+    let lost = [12, 17];
+    for offset in 0..35 {
+        let producer = if offset < 30 { random.next_u64() as usize % 5 } else { offset - 30 };
+        if offset < 30 && (open[producer].is_empty() || random.next_u64() % 5 < 3) {
+            // With seed 0, the first segment has a batch that crosses two chunks.
+            let value = "v".repeat(if seed == 0 && offset < 9 { 900_000 } else { 1 });
+            transact(&mut world, producer as i64, Ok((&offset.to_string(), &value)));
+            open[producer].push(offset);
+        } else {
+            let commits = !random.next_u64().is_multiple_of(4);
+            transact(&mut world, producer as i64, Err(commits));
+            for written in open[producer].drain(..).filter(|_| commits) {
+                required.extend(lost.iter().all(|it| !(written..=offset).contains(it)).then(|| written.to_string()));
+                allowed.push(written.to_string());
+            }
+        }
+        if [8, 11, 12, 16, 17, 34].contains(&offset) {
+            world.roll(A);
+        }
+    }
+    world.run_for(12_000);
+    let is_lost = |name: &&String| lost.iter().any(|it| name.contains(&format!("/{it:020}-")));
+    world.bucket.objects().keys().filter(is_lost).for_each(|it| world.bucket.remove(it));
+    let mut restored = restored_with_loss(&world);
+    for policy in ["delete", "compact"] {
+        restored.alter_topic(TOPIC, &[("cleanup.policy", policy)]);
+        restored.run_for(6_000);
+        let keys: Vec<String> = committed(&mut restored).into_iter().map(|it| it.0).collect();
+        assert!(keys.iter().all(|it| allowed.contains(it)), "seed {seed}: {keys:?} exceeds {allowed:?}");
+        assert!(required.iter().all(|it| keys.contains(it)), "seed {seed}: {keys:?} lacks some of {required:?}");
+        assert_eq!(committed_by_markers(&mut restored), keys, "seed {seed}");
+        assert!(!dry_run(&mut restored, None).unwrap().has_loss());
+    }
+}
+
+#[test]
+fn markers_agree_with_the_transaction_index_around_small_gaps() {
+    (0..2).for_each(pass_small_gaps);
 }
 
 #[test]
@@ -147,6 +209,11 @@ fn consumers_and_compaction_pass_a_gap_with_fewer_offsets_than_transactions() {
     world.roll(A);
     world.run_for(12_000);
     world.bucket.objects().keys().filter(|it| it.contains("000005-")).for_each(|it| world.bucket.remove(it));
+    assert_eq!(committed_by_markers(&mut restored_with_loss(&world)), ["plain", "0", "1", "2", "3"]);
+
+    // Earlier releases wrote the filler, and left the first segment as it was.
+    let objects = world.restored_as(&shape, "second", true).bucket.objects();
+    objects.into_iter().filter(|it| it.0.contains("000005-")).for_each(|it| world.bucket.insert(&it.0, it.1));
     let mut restored = restored_with_loss(&world);
     assert!(!dry_run(&mut restored, None).unwrap().has_loss());
     // The second read is from the cache, so one response could span all segments.
@@ -177,9 +244,10 @@ fn gap_includes_an_unverified_neighbour_with_corrupt_indexes() {
 }
 
 #[test]
-#[ignore = "takes half a minute"]
+#[ignore = "takes a minute"]
 fn consumers_pass_many_accepted_gaps() {
     (3..60).for_each(pass_a_gap);
+    (2..40).for_each(pass_small_gaps);
 }
 
 #[test]
