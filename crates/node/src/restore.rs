@@ -149,6 +149,19 @@ fn describe(restored: &Restored) -> Report {
     let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
     let at = time::format(restored.metadata_ms);
     report.line(format!("metadata of {at}, replicas on brokers {}", list(&brokers)));
+    let mut verified = Vec::new();
+    for (broker, until) in &restored.verified_until_ms {
+        report.line(match until.map(time::format) {
+            Some(at) => {
+                format!("broker {broker}: uploads until {at} were checked; a deleted later one can go unnoticed")
+            }
+            None => {
+                format!("broker {broker}: no dated receipt; if it has uploaded objects, a deleted one can go unnoticed")
+            }
+        });
+        verified.push(json!({ "broker": broker, "timestamp": until }));
+    }
+    report.set("verified_until", verified);
     if restored.partitions.iter().any(|it| it.kind == "classic") {
         report.line("classic topics have no records in the bucket, so they return empty");
     }

@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use batch::Batches;
 use bytes::{Buf, BufMut, Bytes};
-use types::{LeaderEpoch, NodeId, Offset, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, TimestampMs, Uuid};
 
 const TRAILER_BYTES: usize = 14;
 const VERSION: u16 = 0;
@@ -23,6 +23,8 @@ const WAL_MAGIC: &[u8; 4] = b"VWAL";
 const MARKS_MAGIC: &[u8; 4] = b"VMRK";
 const RECEIPT_MAGIC: &[u8; 4] = b"VRCT";
 const STORED_LOG_BYTES: usize = 40;
+/// The entry of a receipt that has its time in place of an end offset. Earlier releases take it for a deleted topic.
+const TIME_KEY: Key = (Uuid::ZERO, -1);
 const SECTION_BYTES: usize = 76;
 const MARK_BYTES: usize = 48;
 const REFERENCE_BYTES: usize = 40;
@@ -282,6 +284,8 @@ pub struct Receipt {
     pub offsets: BTreeMap<i32, LeaderEpoch>,
     /// The tiered partitions that it has led.
     pub logs: BTreeMap<Key, StoredLog>,
+    /// It covers the uploads that had finished by this time.
+    pub time_ms: Option<TimestampMs>,
 }
 
 impl Receipt {
@@ -291,7 +295,8 @@ impl Receipt {
         out.put_u8(self.has_marks.into());
         out.put_u32(self.offsets.len() as u32);
         self.offsets.iter().flat_map(|(number, epoch)| [number, epoch]).for_each(|it| out.put_i32(*it));
-        for (key, log) in &self.logs {
+        let time = self.time_ms.map(|end| StoredLog { leader_epoch: 0, end, start: 0 });
+        for (key, log) in self.logs.iter().chain(time.iter().map(|it| (&TIME_KEY, it))) {
             put_key(*key, &mut out);
             out.put_i32(log.leader_epoch);
             [log.end, log.start].into_iter().for_each(|it| out.put_i64(it));
@@ -309,7 +314,9 @@ impl Receipt {
         let logs = entries(logs, STORED_LOG_BYTES)?.map(|mut it| {
             (get_key(&mut it), StoredLog { leader_epoch: it.get_i32(), end: it.get_i64(), start: it.get_i64() })
         });
-        Ok(Receipt { metadata_offset, has_marks, offsets, logs: logs.collect() })
+        let mut logs: BTreeMap<_, _> = logs.collect();
+        let time_ms = logs.remove(&TIME_KEY).map(|it| it.end);
+        Ok(Receipt { metadata_offset, has_marks, offsets, logs, time_ms })
     }
 }
 
@@ -379,7 +386,8 @@ mod tests {
         let marks = Marks::from([(key, Mark { leader_epoch: 1, epoch_start: 2, log_start: 3, tiered_end: 4 })]);
         assert_eq!(decode_marks(&encode_marks(&marks)), Ok(marks));
         let logs = [(key, StoredLog { leader_epoch: 1, end: 3, start: 2 })].into();
-        let receipt = Receipt { metadata_offset: Some(4), has_marks: true, offsets: [(5, 6)].into(), logs };
+        let receipt =
+            Receipt { metadata_offset: Some(4), has_marks: true, offsets: [(5, 6)].into(), logs, time_ms: Some(7) };
         assert_eq!(Receipt::decode(&receipt.encode()), Ok(receipt));
         let referral = Referral { stored_end: 9, references: vec![reference; 2] };
         assert_eq!(Referral::decode(&referral.encode()), Ok(referral));

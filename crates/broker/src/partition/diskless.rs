@@ -3,14 +3,14 @@
 //! The leader replicates up to `released` instead of its log end. So the high watermark waits for the upload, and an
 //! outage of the store does not shrink the ISR. The state's lock is taken after the role's.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::DirectMode;
 use parking_lot::{Mutex, RwLock};
-use tiering::wal::{Reference, Referral, Section};
+use tiering::wal::{Key, Reference, Referral, Section, StoredLog};
 use tokio::sync::{Notify, oneshot};
 use types::{LeaderEpoch, NO_OFFSET, Offset, canary};
 
@@ -46,6 +46,8 @@ pub(crate) struct Uploads {
     pub(crate) log_start_moved: Notify,
     /// The bucket has an object that no receipt covers.
     pub(crate) stored: Notify,
+    /// The entries for the next receipt. The partitions may have other leaders by then.
+    pub(crate) stored_logs: Mutex<BTreeMap<Key, StoredLog>>,
     /// At most one for each partition.
     pub(crate) awaiting_marks: Mutex<Vec<oneshot::Sender<()>>>,
     /// Written while an object's sections are released, so that one response refers to all of them.
@@ -190,6 +192,14 @@ impl Partition {
     /// The offset below which this leader knows all records to be in the bucket.
     pub(crate) fn stored_end(&self) -> Option<Offset> {
         self.with_diskless(|state| self.stored_end_of(state.led.as_ref()?))
+    }
+
+    /// Adds what the leader of this epoch knows to be in the bucket to the next receipt.
+    pub(crate) fn note_stored(&self, leader_epoch: LeaderEpoch, tiered_end: Option<Offset>) {
+        let log = self.stored_end().max(tiered_end).map(|end| StoredLog { leader_epoch, end, start: self.log_start() });
+        if let Some(log) = log.filter(|_| self.check_leader(leader_epoch).is_ok()) {
+            self.context.activity.uploads.stored_logs.lock().insert(self.remote_key(), log);
+        }
     }
 
     /// Remote segments hold the records below this offset.

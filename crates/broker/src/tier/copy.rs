@@ -52,6 +52,7 @@ impl Leader<'_> {
             Err(_) => self.failed_copy = Some(draft),
         }
         copied?;
+        self.partition.note_stored(self.epoch, self.remote.tiered_end(self.partition));
         self.remote.logs.partitions.activity().uploads.stored.notify_one();
         Ok(true)
     }

@@ -169,6 +169,8 @@ impl Manager {
             // The image that elects this broker may also change the topic's settings, which the publisher applies later.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
+            // The last leader may have crashed before its receipt.
+            self.remote.logs.partitions.activity().uploads.stored.notify_one();
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
         if let Some(leader) = leader {

@@ -11,7 +11,6 @@ use types::NodeId;
 
 use super::objects::{self, MAX_BACKUP_BYTES};
 use super::{Failure, OWNER_LEASE, Wal, is_tiered};
-use crate::partition::Partition;
 use crate::tasks;
 
 const DIRECTORY: &str = "vltava/receipts";
@@ -85,13 +84,6 @@ impl Wal {
         }
     }
 
-    fn stored_log(&self, partition: &Arc<Partition>) -> Option<StoredLog> {
-        let leader_epoch = partition.as_leader(|it| it.epoch())?;
-        let end = partition.stored_end().max(self.remote.tiered_end(partition))?;
-        let start = partition.log_start();
-        partition.check_leader(leader_epoch).ok().map(|_| StoredLog { leader_epoch, end, start })
-    }
-
     /// It keeps the entries of earlier processes and leader epochs, because no successor may have replaced them.
     pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
         let mut uploaded = self.receipt.uploaded.lock().await;
@@ -99,16 +91,22 @@ impl Wal {
         if uploaded.is_none() {
             *uploaded = Some(read(&self.store, &name).await?.unwrap_or_default());
         }
+        let now_ms = self.logs.clock.now_ms();
         let (mut receipt, backups) = (uploaded.clone().unwrap_or_default(), self.receipt.backups.lock().clone());
         receipt.metadata_offset = receipt.metadata_offset.max(backups.metadata_offset);
         receipt.has_marks |= backups.has_marks;
         receipt.offsets.extend(backups.offsets);
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
-            receipt.logs.extend(self.stored_log(partition).map(|log| (partition.remote_key(), log)));
+            if let Some(epoch) = partition.as_leader(|it| it.epoch()) {
+                partition.note_stored(epoch, self.remote.tiered_end(partition));
+            }
         }
-        let image = self.logs.cluster.announced().1;
+        let (image, logs) = (self.logs.cluster.announced().1, &self.uploads().stored_logs);
+        logs.lock().retain(|key, _| is_tiered(&image, *key));
+        receipt.logs.extend(logs.lock().iter());
         receipt.logs.retain(|key, _| is_tiered(&image, *key));
         if uploaded.as_ref() != Some(&receipt) {
+            receipt.time_ms = Some(now_ms);
             self.incarnation(OWNER_LEASE).await?;
             self.store.put(&name, receipt.encode()).await?;
             *uploaded = Some(receipt);

@@ -71,6 +71,8 @@ pub struct Restored {
     pub unreadable: Vec<String>,
     /// The remote segments whose content was not checked, because of [`Restore::verify_bytes`].
     pub unverified_segments: usize,
+    /// For each old broker, the time of its last receipt, if known. The loss of a later upload can go unnoticed.
+    pub verified_until_ms: BTreeMap<NodeId, Option<TimestampMs>>,
     /// The node's directories were formatted.
     pub is_formatted: bool,
 }
@@ -326,6 +328,8 @@ impl Backup {
     async fn check_receipts(&mut self, store: &Store) -> Result<(), StoreError> {
         let (Receipts { all, corrupt }, missing) = (&self.receipts, &mut self.report.unreadable);
         missing.extend(corrupt.iter().filter(|it| it.0 >= self.incarnation).map(|it| it.1.clone()));
+        let times = all.iter().filter(|it| it.0 == self.incarnation && it.1 != NO_NODE).map(|it| (it.1, it.2.time_ms));
+        self.report.verified_until_ms.extend(self.image.brokers().values().map(|it| (it.id, None)).chain(times));
         let newest = all.iter().filter_map(|it| Some((it.0, it.2.metadata_offset?))).max();
         if let Some((incarnation, offset)) = newest.filter(|it| *it > (self.incarnation, self.metadata_offset)) {
             missing.push(objects::version(&objects::metadata(incarnation), offset));

@@ -88,6 +88,7 @@ impl Uploader {
                 let releasing = uploader.wal.uploads().releasing.write();
                 parts.iter().for_each(|it| it.partition.finish_upload(&it.run, &it.section, it.read_at));
                 drop((releasing, slot, done.send(())));
+                parts.iter().for_each(|it| it.partition.note_stored(*it.run, None));
                 uploader.wal.uploads().stored.notify_one();
             });
         }

@@ -8,6 +8,7 @@ use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
 
 use super::replication::diskless;
 use super::{DISKLESS, with_store};
+use crate::simulation::clients::admin;
 use crate::simulation::clients::reader::{self, What};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::shape::Shape;
@@ -57,6 +58,7 @@ fn restore_rejects_the_loss_of_any_object_that_it_needs() {
     }
     world.run_for(20_000);
     world.write(A, "newest");
+    let written_ms = world.clock.now_ms();
     world.run_for(1_500);
     [A, B, C].into_iter().for_each(|it| world.bucket.set_reachable(it, false));
     world.bucket.set_faults(Default::default());
@@ -78,8 +80,12 @@ fn restore_rejects_the_loss_of_any_object_that_it_needs() {
     assert!(wrong.is_empty(), "{wrong:?}");
     assert_eq!([None, Some(0)].map(|it| dry_run(&mut world, it).unwrap().unverified_segments), [0, 2]);
 
+    let verified_until = |world: &mut World| dry_run(world, None).unwrap().verified_until_ms[&A];
+    assert!((written_ms..written_ms + 1_500).contains(&verified_until(&mut world).unwrap()));
+
     // As earlier releases and Aiven's plug-in write it.
     objects.keys().filter(|name| name.contains("/receipts/")).for_each(|name| world.bucket.remove(name));
+    assert_eq!(verified_until(&mut world), None);
     let [(log_name, log), (name, manifest)] =
         [LOG_SUFFIX, MANIFEST_SUFFIX].map(|suffix| objects.iter().find(|it| it.0.ends_with(suffix)).unwrap());
     let (plain, _) = std::str::from_utf8(manifest).unwrap().split_once(r#","vltava""#).unwrap();
@@ -89,6 +95,42 @@ fn restore_rejects_the_loss_of_any_object_that_it_needs() {
         world.bucket.insert(log_name, flipped(log, position));
         assert!(!is_accepted(&mut world), "byte {position}");
     }
+}
+
+#[test]
+fn receipts_cover_the_last_upload_before_a_leader_change() {
+    let (tiered, mut unnoticed) = (&[("remote.storage.enable", "true")][..], Vec::new());
+    for (configs, is_killed) in [(tiered, true), (tiered, false), (DISKLESS, true), (DISKLESS, false)] {
+        // New marks would also cause a receipt.
+        let mut shape = with_store(shape(2));
+        shape.settings.retain(|it| it.0 != "vltava.backup.offsets.interval.ms");
+        let mut world = cluster(&shape, &[A, C, B], configs);
+        world.write(A, "first");
+        world.reassign(&[C, A, B]);
+        world.run_for(12_000);
+        let older = world.bucket.objects();
+        world.write(A, "last");
+        world.roll(A);
+        world.write(A, "active");
+        world.run_for(300);
+        if is_killed {
+            world.kill(A);
+        } else {
+            // Only the old leader can write a receipt.
+            world.bucket.set_reachable(C, false);
+            let mut client = world.client("admin");
+            world.complete(async move { admin::elect_preferred_leaders(&mut client).await });
+        }
+        world.await_leadership(C);
+        world.run_for(3_000);
+        assert!(!dry_run(&mut world, None).unwrap().has_loss());
+        let mut newer = world.bucket.objects();
+        newer.retain(|it, _| !older.contains_key(it) && (it.contains("/wal/") || it.ends_with(LOG_SUFFIX)));
+        assert!(!newer.is_empty());
+        newer.keys().for_each(|it| world.bucket.remove(it));
+        unnoticed.extend((!dry_run(&mut world, None).unwrap().has_loss()).then_some((configs, is_killed)));
+    }
+    assert!(unnoticed.is_empty(), "{unnoticed:?}");
 }
 
 /// Transactions of three producers cross four segments, of which the second is lost.
