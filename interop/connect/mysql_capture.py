@@ -51,7 +51,8 @@ def types(it: Pipeline) -> None:
     tables = [Table(f"t{index}", random, group) for index, group in enumerate(groups)]
     it.sql("SET innodb_strict_mode = 0;" + "".join(table.create() for table in tables))
     it.sql("".join(table.insert() for table in tables for _ in range(8)))
-    it.stream(LOSSLESS | {"incremental.snapshot.chunk.size": 3})
+    session = "SET NAMES latin1, time_zone = '+05:00', sql_select_limit = 1, completion_type = 1; SELECT ';;'; BEGIN"
+    it.stream(LOSSLESS | {"incremental.snapshot.chunk.size": 3, "database.initial.statements": session})
     for table in tables:
         table.check(it, it.copy(table.name))
     it.sql("".join(f"BEGIN; {table.change()} {random.choice(tables).change()} COMMIT;" for table in tables * 10))
@@ -124,6 +125,7 @@ def settings(it: Pipeline) -> None:
     it.sql("CREATE USER weak IDENTIFIED BY 'secret'; GRANT SELECT ON *.* TO weak")
     it.config |= {"database.user": "weak", "database.ssl.mode": "disabled"}
     expect("Access denied" in rejection({"database.password": "wrong"}), "the wrong password is not named")
+    expect("initial.statements" in rejection({"database.initial.statements": "wrong"}), "the key is not named")
     rejection({"database.user": "capture", "database.ssl.mode": "verify_identity"})
     it.sql("SET GLOBAL binlog_format = MIXED, GLOBAL binlog_row_image = NOBLOB, GLOBAL binlog_row_metadata = MINIMAL")
     for remedy in rejection({}).split(" run ")[1:]:

@@ -43,17 +43,22 @@ WITHOUT_DEFAULT = [
 OWN = {"mysql": ("vector(2)", "TO_VECTOR('[1.5, 2]')", "TO_VECTOR('[0, 0]')"),
        "mariadb": ("uuid", "'123e4567-e89b-12d3-a456-426614174000'", "'00000000-0000-0000-0000-000000000000'")}
 NARROW = {"include.schema.changes": False, "table.include.list": r"shop\.(types|zz_rounds)"}
+OVERRIDES = "snapshot.select.statement.overrides"
 MODES: dict[str, dict[str, Any]] = {
     "default": {"skipped.operations": "none", "provide.transaction.metadata": True},
     "strings": {**NARROW, **UNWRAP, "decimal.handling.mode": "string", "time.precision.mode": "isostring",
                 "binary.handling.mode": "hex", "bigint.unsigned.handling.mode": "precise", "converters": "b",
                 "b.type": "io.debezium.connector.binlog.converters.TinyIntOneToBooleanConverter",
                 "enable.time.adjuster": False, "heartbeat.interval.ms": 200,
-                "connect.keep.alive.interval.ms": 5000},
+                "connect.keep.alive.interval.ms": 5000,
+                "datatype.propagate.source.type": r".+\.varchar,shop\.types\.INT UNSIGNED,.+\.DECIMAL",
+                "database.initial.statements": "SET @text = 'a;;b'; SET @last = LENGTH(@text) - 1;",
+                OVERRIDES: "shop.types", f"{OVERRIDES}.shop.types": "SELECT * FROM shop.types WHERE id <= @last"},
     "connect": {**NARROW, "decimal.handling.mode": "double", "time.precision.mode": "connect", "include.query": True,
                 "binary.handling.mode": "base64", "column.mask.with.3.chars": r".*\.text_\d+",
                 "column.truncate.to.2.chars": r".*\.varchar_\d+", "column.exclude.list": r".*\.year_\d+",
-                "message.key.columns": "shop.types:tinyint_1,id", "tombstones.on.delete": False},
+                "message.key.columns": "shop.types:tinyint_1,id", "tombstones.on.delete": False,
+                "column.propagate.source.type": ".*"},
 }
 TIMES = re.compile(r'("ts_[mun]s":)\d+')
 PROCESSING_TIMES = re.compile(r'("op":"\w"|"query":null})(,"ts_[mun]s":\d+)+')

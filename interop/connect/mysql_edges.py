@@ -1,9 +1,12 @@
 """The scenarios of `mysql_capture.py` with unusual tables and sessions."""
 
 import json
+import re
 from collections.abc import Callable
 from typing import Any
 
+from mysql_debezium import COLUMNS as TYPICAL
+from mysql_debezium import WITHOUT_DEFAULT
 from mysql_failures import TABLE, exactly_once
 from mysql_servers import Pipeline, Session, numbers
 from mysql_tables import LOSSLESS
@@ -74,7 +77,7 @@ def odd_tables(it: Pipeline) -> None:
         "incremental.snapshot.chunk.size": 1, "event.converting.failure.handling.mode": "warn",
         "value.converter": "org.apache.kafka.connect.json.JsonConverter", "tombstones.on.delete": False,
         "transforms": "one", "transforms.one.type": "org.apache.kafka.connect.transforms.RegexRouter",
-        "transforms.one.regex": r"(.*\.t)\d+", "transforms.one.replacement": "$1"})
+        "transforms.one.regex": r"(.*\.t)\d+", "transforms.one.replacement": "$1", "column.propagate.source.type": ".*"})
     it.sql("".join(fill(table, values) for table, (_, values) in tables.items()))
     it.catch_up()
     it.snapshot(r".*\.t\d+", "--wait", "--surrogate-key", "id").check_returncode()
@@ -93,6 +96,23 @@ def odd_tables(it: Pipeline) -> None:
                 wrong.append(f"{rest}, {way}: {len(other)} of {len(read)} rows, "
                              f"{sorted({*read} - {*other})[:1]!s:.230} != {sorted({*other} - {*read})[:1]!s:.230}")
     expect(not wrong, "\n".join(wrong))
+
+
+def source_types(it: Pipeline) -> None:
+    """The binlog alone gives a column the source type that the catalog gave it, and a hash still applies."""
+    kinds = [kind for kind, _, _ in TYPICAL + WITHOUT_DEFAULT if not re.search(r"zerofill|(float|double)\(", kind)]
+    columns = ", ".join(f"c{index} {kind}" for index, kind in enumerate([*kinds, "tinytext", "mediumblob"]))
+    it.sql(f"CREATE TABLE t (s varchar(9), {columns}); INSERT INTO t (s) VALUES ('secret')")
+    it.stream({"column.propagate.source.type": ".*", "column.mask.hash.SHA-256.with.salt.x": r".*\.s",
+               "value.converter": "org.apache.kafka.connect.json.JsonConverter"})
+    it.stop()
+    it.sql("INSERT INTO t (s) VALUES ('secret'); DROP TABLE t; CREATE TABLE t (s text)")
+    it.stream()
+    expect("secret" not in str(it.events()), "the hash was not applied")
+    for read, logged in zip(*(event["schema"]["fields"][0]["fields"] for event in it.events()), strict=True):
+        if re.search("(?<!PO)INT|YEAR", read["parameters"]["__debezium.source.column.type"]):
+            read["parameters"].pop("__debezium.source.column.length", None)
+        expect(read == logged, f"{read} != {logged}")
 
 
 def hidden_key(it: Pipeline) -> None:
@@ -196,4 +216,4 @@ def repeats(it: Pipeline) -> None:
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [
-    odd_tables, hidden_key, rebuilt, savepoint_names, temporary, inexact, repeats]
+    odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, repeats]

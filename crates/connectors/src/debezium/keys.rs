@@ -8,9 +8,6 @@ use crate::incremental;
 pub(crate) type Unsupported = &'static [(&'static str, &'static [&'static str])];
 
 const UNSUPPORTED: Unsupported = &[
-    ("column.propagate.source.type", &[]),
-    ("database.initial.statements", &[]),
-    ("datatype.propagate.source.type", &[]),
     ("include.schema.comments", &["false"]),
     ("notification.enabled.channels", &["log", "jmx"]),
     ("post.processors", &[]),

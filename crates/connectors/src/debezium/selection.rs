@@ -32,7 +32,7 @@ impl Patterns {
         items.map(str::trim).filter(|item| !item.is_empty()).map(compile).collect::<Result<_, _>>().map(Patterns)
     }
 
-    fn matches(&self, name: &str) -> Result<bool> {
+    pub(crate) fn matches(&self, name: &str) -> Result<bool> {
         self.0.iter().try_fold(false, |found, pattern| Ok(found || pattern.matches(name)?))
     }
 

@@ -7,6 +7,7 @@ use connect_api::{Error, Result};
 use flate2::Crc;
 use zstd::stream::raw::{Decoder, Operation};
 
+use super::connection::Purpose;
 use super::gtid::GtidSet;
 use super::input::{Input, malformed, text};
 use super::offset::Position;
@@ -137,7 +138,7 @@ impl Binlog {
         start: &Position,
         gtids: Option<&GtidSet>,
     ) -> Result<Binlog> {
-        let mut wire = server.connect().await?;
+        let mut wire = server.connect_for(Purpose::Binlog).await?;
         let session = format!(
             "SET @master_binlog_checksum = 'CRC32', @source_binlog_checksum = 'CRC32', @mariadb_slave_capability = 4,
                 @master_heartbeat_period = {HEARTBEAT_NS}, @source_heartbeat_period = {HEARTBEAT_NS}"

@@ -79,6 +79,8 @@ pub(super) struct Column {
     /// The length of a CHAR, VARCHAR or their binary forms.
     pub length: Option<usize>,
     pub labels: Vec<String>,
+    /// The type according to a table map, where `declared` is missing or may be newer.
+    pub logged: Option<String>,
     /// The type as DDL has it. The binlog lacks this field and the following ones.
     pub declared: String,
     pub collation: String,
@@ -198,6 +200,7 @@ impl Catalog {
                 is_auto_increment: extra.contains("auto_increment"),
                 is_optional: nullable == "YES",
                 has_prefix_index: false,
+                logged: None,
                 name: column,
                 sql,
                 length,

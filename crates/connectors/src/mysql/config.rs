@@ -6,7 +6,7 @@ use connect_api::{Config, ConfigError, ConnectorContext, Error, Key, KeyType, Re
 
 use super::MySqlConnector;
 use super::catalog::{Column, Name, SqlType};
-use super::connection::{Endpoint, SSL_MODE};
+use super::connection::{Endpoint, INITIAL_STATEMENTS, SSL_MODE};
 use crate::debezium::keys::{self, choice, flag, ignored, number, text};
 use crate::debezium::selection::{Filter, Patterns, Selection};
 use crate::incremental;
@@ -90,6 +90,10 @@ fn connection_keys(connector: MySqlConnector) -> Vec<Key> {
         password("database.ssl.truststore.password", "The password of the trust store."),
         text("database.ssl.keystore", "The client's key and certificate as PEM, PKCS#12 or JKS."),
         password("database.ssl.keystore.password", "The password of the key store."),
+        text(
+            INITIAL_STATEMENTS,
+            "Statements for each new SQL connection. `;` separates them, and `;;` is a semicolon.",
+        ),
     ]
 }
 
@@ -140,6 +144,8 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
         flag("enable.time.adjuster", "false", "Moves the years 0 to 99 to the range from 1970 to 2069.")
             .default_under(connector.class, "true"),
         Key::new("converters", KeyType::List, "Names whose `NAME.type` is Debezium's TinyIntOneToBooleanConverter."),
+        text("column.propagate.source.type", "Patterns for `DATABASE.TABLE.COLUMN`. Their schemas get the SQL type."),
+        text("datatype.propagate.source.type", "Patterns for `DATABASE.TABLE.TYPE`. Their schemas get the SQL type."),
         keys::failure_key().default_under(connector.name, "fail"),
         choice(INEXACT_MODE, &["warn", "fail"], "Whether a table that cannot be copied exactly fails the task.")
             .default_under(connector.name, "fail"),
@@ -155,6 +161,8 @@ pub(super) struct Settings {
     pub gtid_sources: Option<Filter>,
     pub signal_table: Option<Name>,
     pub includes_query: bool,
+    pub propagated_columns: Patterns,
+    pub propagated_types: Patterns,
     /// See [`Settings::inexact`].
     pub is_exact: bool,
     /// For each converter, its columns and whether they must be TINYINT(1).
@@ -189,6 +197,8 @@ impl Settings {
                 .transpose()?,
             signal_table: incremental::signal_table(config).map(signal_table).transpose()?,
             includes_query: config.flag("include.query"),
+            propagated_columns: Patterns::of(config, "column.propagate.source.type")?,
+            propagated_types: Patterns::of(config, "datatype.propagate.source.type")?,
             is_exact: config.text(INEXACT_MODE) == "fail",
             booleans: config.list("converters").into_iter().map(converter).collect::<Result<_, _>>()?,
             config: config.clone(),

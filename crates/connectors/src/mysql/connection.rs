@@ -16,6 +16,7 @@ use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 use crate::postgres::connection::{CONNECT_TIMEOUT, tcp};
 
 pub(super) const SSL_MODE: &str = "database.ssl.mode";
+pub(super) const INITIAL_STATEMENTS: &str = "database.initial.statements";
 /// LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH. There is no LOCAL_FILES.
 const CAPABILITIES: u32 = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x8_0000;
 const CLIENT_SSL: u32 = 0x800;
@@ -38,6 +39,13 @@ pub(super) struct Endpoint {
     password: String,
     tls: Option<Arc<ClientConfig>>,
     needs_tls: bool,
+    statements: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    Sql,
+    Binlog,
 }
 
 impl Endpoint {
@@ -60,7 +68,9 @@ impl Endpoint {
             "disabled" | "disable" => None,
             _ => Some(net::client_config(SSL_MODE, verify, files, &*context.files).await?),
         };
+        let script = config.text(INITIAL_STATEMENTS).replace(";;", "\0");
         Ok(Endpoint {
+            statements: script.split(';').filter(|it| !it.trim().is_empty()).map(|it| it.replace('\0', ";")).collect(),
             host: config.text("database.hostname").trim_matches(['[', ']']).to_owned(),
             port: config.count("database.port") as u16,
             user: config.text("database.user").to_owned(),
@@ -70,13 +80,13 @@ impl Endpoint {
         })
     }
 
-    pub(super) async fn connect(&self) -> Result<Wire> {
-        let outcome = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.open())).await;
+    pub(super) async fn connect(&self, purpose: Purpose) -> Result<Wire> {
+        let outcome = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.open(purpose))).await;
         let outcome = outcome.unwrap_or_else(|_| Err(Error::failed(format!("no response within {CONNECT_TIMEOUT:?}"))));
         outcome.map_err(|error| error.context(format_args!("cannot connect to {}:{}", self.host, self.port)))
     }
 
-    async fn open(&self) -> Result<Wire> {
+    async fn open(&self, purpose: Purpose) -> Result<Wire> {
         let mut wire = Wire::new(Box::new(tcp(&self.host, self.port).await.map_err(Error::failed)?), 0);
         let (has_tls, nonce, plugin) = greeting(&wire.piece().await?).ok_or_else(|| malformed("a handshake"))?;
         let tls = self.tls.as_ref().filter(|_| has_tls);
@@ -94,6 +104,13 @@ impl Endpoint {
         let response = [&head, self.user.as_bytes(), &[0, proof.len() as u8], &proof, plugin.as_bytes(), &[0]].concat();
         wire.send(&response).await?;
         self.authenticate(&mut wire, nonce, tls.is_some()).await?;
+        // They come first, so that they cannot change the settings that values depend on.
+        if purpose == Purpose::Sql && !self.statements.is_empty() {
+            for sql in &self.statements {
+                wire.query(sql).await.map_err(|error| error.context(format_args!("`{INITIAL_STATEMENTS}`")))?;
+            }
+            wire.query("COMMIT AND NO CHAIN NO RELEASE").await?;
+        }
         wire.query(SESSION).await?;
         wire.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
         Ok(wire)

@@ -28,6 +28,7 @@ mod select;
 mod server;
 mod signals;
 mod snapshot;
+mod source_type;
 mod statement;
 mod stream;
 mod table;
@@ -48,6 +49,7 @@ use connect_api::{
 use crate::incremental::{Queue, Signal};
 use catalog::Catalog;
 use config::Settings;
+use connection::INITIAL_STATEMENTS;
 use server::Server;
 
 pub(crate) const MYSQL: MySqlConnector =
@@ -77,8 +79,11 @@ impl Connector for MySqlConnector {
             Ok(settings) => check_server(settings).await,
             Err(error) => return vec![error],
         };
-        let key =
-            |error: &Error| if wire::code(error) == Some(1045) { "database.password" } else { "database.hostname" };
+        let key = |error: &Error| match wire::code(error) {
+            _ if error.message.contains(INITIAL_STATEMENTS) => INITIAL_STATEMENTS,
+            Some(1045) => "database.password",
+            _ => "database.hostname",
+        };
         Vec::from_iter(checked.err().map(|error| ConfigError::new(key(&error), error)))
     }
 

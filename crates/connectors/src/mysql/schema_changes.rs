@@ -8,6 +8,7 @@ use super::catalog::{Column, Definition, Name, SqlType};
 use super::events::Source;
 use super::input::text;
 use super::offset::Position;
+use super::source_type::SourceType;
 use super::statement::{Query, Statement, classify};
 use super::wire::{identifier, literal};
 use crate::debezium::values::{data, optional, required, structure};
@@ -92,15 +93,8 @@ fn charset(collation: &str) -> Value {
 }
 
 fn column(column: &Column, position: i32) -> Vec<Value> {
-    let (base, rest) = column.declared.split_once('(').unwrap_or((&column.declared, ""));
-    let (arguments, suffix) = rest.rsplit_once(')').unwrap_or_default();
-    let name = Value::from([base, suffix].concat().to_uppercase());
-    let mut numbers = arguments.split(',').map(|number| number.parse::<i32>().ok());
-    let (length, scale) = match column.sql {
-        SqlType::Enum => (Some(1), None),
-        SqlType::Set => (Some(2 * column.labels.len() as i32 - 1), None),
-        _ => (numbers.next().flatten(), numbers.next().flatten()),
-    };
+    let SourceType { name, length, scale } = SourceType::of(column);
+    let (name, base) = (Value::from(name), column.declared.split('(').next().unwrap_or_default());
     let labels = column.labels.iter().map(|label| format!("'{}'", label.replace('\'', "''")).into());
     let is_bit = matches!(column.sql, SqlType::Bit(_));
     vec![

@@ -8,6 +8,7 @@ use connect_api::{Error, Result};
 use super::binlog::{Binlog, FIRST_POSITION};
 use super::catalog::{Catalog, Name};
 use super::config::Settings;
+use super::connection::Purpose;
 use super::gtid::GtidSet;
 use super::input::malformed;
 use super::offset::{Offset, Position};
@@ -39,7 +40,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn inspect(settings: Settings) -> Result<Arc<Server>> {
-        let mut wire = settings.endpoint.connect().await?;
+        let mut wire = settings.endpoint.connect(Purpose::Sql).await?;
         let sql = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'binlog%' OR variable_name IN ('version', 'hostname',
             'server_id', 'log_bin', 'gtid_mode', 'lower_case_table_names', 'log_slave_updates', 'log_replica_updates',
             'performance_schema', 'innodb_native_foreign_keys') OR variable_name LIKE 'show_gipk%'";
@@ -93,9 +94,13 @@ impl Server {
         self.settings.inexact(name, "foreign key", message)
     }
 
-    /// Positions belong to one server, so all connections of a task must reach the same.
     pub(super) async fn connect(&self) -> Result<Wire> {
-        let mut wire = self.settings.endpoint.connect().await?;
+        self.connect_for(Purpose::Sql).await
+    }
+
+    /// Positions belong to one server, so all connections of a task must reach the same.
+    pub(super) async fn connect_for(&self, purpose: Purpose) -> Result<Wire> {
+        let mut wire = self.settings.endpoint.connect(purpose).await?;
         if wire.row("SELECT @@global.server_id, @@hostname").await?
             != ["server_id", "hostname"].map(|it| self.variable(it))
         {

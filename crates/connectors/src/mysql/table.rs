@@ -9,6 +9,7 @@ use connect_api::{Data, Error, Field, Result, Schema, Struct, Text, Type, Value}
 use super::catalog::Definition;
 use super::config::Settings;
 use super::rows::Cell;
+use super::source_type::SourceType;
 use super::types::Codec;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
 use crate::debezium::selection::Mask;
@@ -66,6 +67,15 @@ impl Table {
                         settings.warn(name, "not masked", "masks apply only to strings; exclude the column instead");
                     }
                     codec.schema = mask.describe(codec.schema, column.length.unwrap_or(usize::MAX));
+                }
+                // As in Debezium, a key and a column that is replaced or truncated have no source type.
+                let source = SourceType::of(column);
+                if !is_key
+                    && matches!(mask, None | Some(Mask::Hash { .. }))
+                    && (settings.propagated_columns.matches(name)?
+                        || settings.propagated_types.matches(&format!("{id}.{}", source.name))?)
+                {
+                    codec.schema = source.describe(codec.schema, &column.name);
                 }
                 conversions.push(Conversion { index, codec, mask, warned: AtomicU8::new(0) });
             }

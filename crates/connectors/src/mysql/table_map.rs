@@ -5,6 +5,7 @@ use connect_api::{Bytes, Error, Result};
 use super::catalog::{Catalog, Column, Definition, Name, SqlType};
 use super::input::{Input, bit, text};
 use super::rows::Layout;
+use super::source_type;
 
 const BINARY_COLLATION: usize = 63;
 const MAX_COLUMNS: usize = 4096;
@@ -122,6 +123,7 @@ impl TableMap {
                 (column.sql, column.declared, column.default) =
                     (known.sql, known.declared.clone(), known.default.clone());
             }
+            column.logged = source_type::logged(column, layout);
         }
         Ok(definition)
     }

@@ -13,6 +13,9 @@ use crate::incremental;
 use crate::net::{ConfiguredFile, TlsFiles};
 
 pub(super) const UNSUPPORTED: keys::Unsupported = &[
+    ("column.propagate.source.type", &[]),
+    ("database.initial.statements", &[]),
+    ("datatype.propagate.source.type", &[]),
     ("converters", &[]),
     ("database.sslfactory", &[]),
     ("flush.lsn.source", &["true"]),

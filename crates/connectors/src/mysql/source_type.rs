@@ -1,0 +1,74 @@
+//! A column's type in the database, as schema changes and the parameters of a field's schema report it.
+
+use connect_api::Schema;
+
+use super::catalog::{Column, SqlType};
+use super::rows::Layout;
+
+pub(super) struct SourceType {
+    /// In upper case, with UNSIGNED and ZEROFILL.
+    pub name: String,
+    pub length: Option<i32>,
+    pub scale: Option<i32>,
+}
+
+impl SourceType {
+    pub(super) fn of(column: &Column) -> SourceType {
+        let declared = column.logged.as_ref().unwrap_or(&column.declared);
+        let (base, rest) = declared.split_once('(').unwrap_or((declared, ""));
+        let (arguments, suffix) = rest.rsplit_once(')').unwrap_or_default();
+        let mut numbers = arguments.split(',').map(|number| number.parse::<i32>().ok());
+        let (length, scale) = match column.sql {
+            SqlType::Enum => (Some(1), None),
+            SqlType::Set => (Some(2 * column.labels.len() as i32 - 1), None),
+            _ => (numbers.next().flatten(), numbers.next().flatten()),
+        };
+        // MariaDB has COMPRESSED in a comment.
+        let name = [base, suffix].concat().split(" /*").next().unwrap_or_default().to_uppercase();
+        SourceType { name, length, scale }
+    }
+
+    /// Adds Debezium's parameters to the schema of the column with this name.
+    pub(super) fn describe(self, schema: Schema, column: &str) -> Schema {
+        let [length, scale] = [self.length, self.scale].map(|number| number.map(|it| it.to_string()));
+        [("type", Some(self.name)), ("length", length), ("scale", scale), ("name", Some(column.to_owned()))]
+            .into_iter()
+            .filter_map(|(key, value)| Some((format!("__debezium.source.column.{key}"), value?)))
+            .fold(schema, |schema, (key, value)| schema.with_parameter(key, value))
+    }
+}
+
+/// See [`Column::logged`]. A table map has all of a string's type, but no display widths.
+pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
+    let size = |width, usual| match width {
+        1 => "tiny",
+        2 => usual,
+        3 => "medium",
+        _ => "long",
+    };
+    let with_digits = |name: &str, digits| if digits == 0 { name.to_owned() } else { format!("{name}({digits})") };
+    let varying = if layout.is_fixed { "" } else { "var" };
+    Some(match (column.sql, column.length) {
+        _ if layout.is_compressed && !column.declared.is_empty() => return None,
+        (SqlType::Text, Some(length)) => format!("{varying}char({length})"),
+        (SqlType::Binary, Some(length)) => format!("{varying}binary({length})"),
+        (SqlType::Text, None) => format!("{}text", size(layout.width, "")),
+        (SqlType::Binary, None) => format!("{}blob", size(layout.width, "")),
+        _ if !column.declared.is_empty() => return None,
+        (SqlType::Integer { width, is_unsigned }, _) => {
+            let prefix = match width {
+                4 => "",
+                8 => "big",
+                _ => size(width, "small"),
+            };
+            format!("{prefix}int{}", if is_unsigned { " unsigned" } else { "" })
+        }
+        (SqlType::Decimal { precision, scale }, _) => format!("decimal({precision},{scale})"),
+        (SqlType::Bit(bits), _) => format!("bit({bits})"),
+        (SqlType::Time(digits), _) => with_digits("time", digits),
+        (SqlType::DateTime(digits), _) => with_digits("datetime", digits),
+        (SqlType::Timestamp(digits), _) => with_digits("timestamp", digits),
+        // The other variants have the names of their types.
+        (other, _) => format!("{other:?}"),
+    })
+}
