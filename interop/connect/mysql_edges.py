@@ -193,6 +193,14 @@ def inexact(it: Pipeline) -> None:
     it.fails("year(2)")
 
 
+def many_warnings(it: Pipeline) -> None:
+    """Hundreds of warnings of one kind do not hide one of another."""
+    it.sql(f"CREATE TABLE t ({', '.join(f'c{index} date DEFAULT 0' for index in range(400))})")
+    it.stream()
+    it.sql("INSERT INTO t VALUES (); DROP TABLE t")
+    it.shows("others (DDL)")
+
+
 def repeats(it: Pipeline) -> None:
     """With exactly-once delivery, a restart repeats no row of a chunk, and none of a table without a key."""
     rows = f"SELECT n id, REPEAT('x', IF(n = 50, 2000000, 1)) note FROM {numbers(1, 60)} ORDER BY n"
@@ -216,4 +224,4 @@ def repeats(it: Pipeline) -> None:
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [
-    odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, repeats]
+    odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, many_warnings, repeats]

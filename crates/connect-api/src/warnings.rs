@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The limit on keys with a warning. Further ones are dropped.
+/// The limit on keys with a warning. Beyond it, all keys of the form `SUBJECT (KIND)` with one kind share a warning,
+/// so that many tables with one problem do not hide another problem.
 const MAX_KEYS: usize = 256;
+const MAX_FURTHER_KEYS: usize = 64;
 
 type Listener = Box<dyn Fn(&str, &str) + Send>;
 
@@ -21,18 +23,30 @@ struct State {
     listener: Option<Listener>,
 }
 
+impl State {
+    fn add(&mut self, key: &str, message: impl Display) {
+        if self.messages.len() < MAX_KEYS + MAX_FURTHER_KEYS && !self.messages.contains_key(key) {
+            let message = message.to_string();
+            if let Some(listener) = &self.listener {
+                listener(key, &message);
+            }
+            self.messages.insert(key.to_owned(), message);
+        }
+    }
+}
+
 impl Warnings {
     /// Reports that the setting `key` has changed a value or has no effect. Only the first call for a key counts, and
     /// only that call formats `message`, so pass `format_args!`. The message must not contain the values of records.
     #[cold]
     pub fn warn(&self, key: &str, message: impl Display) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.messages.len() < MAX_KEYS && !state.messages.contains_key(key) {
-            let message = message.to_string();
-            if let Some(listener) = &state.listener {
-                listener(key, &message);
-            }
-            state.messages.insert(key.to_owned(), message);
+        if state.messages.contains_key(key) {
+            return;
+        }
+        match key.rsplit_once(" (").filter(|_| state.messages.len() >= MAX_KEYS) {
+            Some((subject, kind)) => state.add(&format!("others ({kind}"), format_args!("{subject}: {message}")),
+            None => state.add(key, message),
         }
     }
 
