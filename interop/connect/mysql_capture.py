@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+import mysql_ddl
 import mysql_edges
 import mysql_failures
 from crashes import NODE_SETTINGS, QUICK_RECOVERY
@@ -246,7 +247,7 @@ def merged_keys(it: Pipeline) -> None:
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
                                            mysql_edges.swapped]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
-       *mysql_failures.SCENARIOS]
+       *mysql_ddl.SCENARIOS, *mysql_failures.SCENARIOS]
 
 
 def main() -> int:

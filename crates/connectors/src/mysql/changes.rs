@@ -9,7 +9,7 @@ use super::backfill::Backfill;
 use super::binlog::{Event, Kind};
 use super::capture::{Capture, MAX_CACHED};
 use super::catalog::{Definition, Name};
-use super::config::{FAILURE_MODE, is_system};
+use super::config::{ACCEPTED_DDL, FAILURE_MODE, is_system};
 use super::events::Source;
 use super::input::{Input, malformed, text};
 use super::offset::Cursor;
@@ -18,9 +18,12 @@ use super::statement::{Ddl, Query, Statement};
 use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{schema_changes, signals};
+use crate::debezium::envelopes::SKIPPED_TRUNCATE;
 
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
+const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records; apply it to the copies, or empty \
+    them and take an incremental snapshot";
 const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
 
 /// A table whose rows the stream reads.
@@ -247,6 +250,9 @@ impl<'a> Changes<'a> {
             Statement::Truncate(name) => {
                 let name = stored(name);
                 if settings.captures(&name)? {
+                    if self.capture.events.envelopes.skips("t") {
+                        self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql).await?;
+                    }
                     self.backfill.invalidate(&mut self.capture.queue, &name, false);
                     let mut mapped = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
                     if let Some(table) = mapped.find(|table| table.definition.name == name) {
@@ -280,8 +286,32 @@ impl<'a> Changes<'a> {
         }
     }
 
+    /// Fails or warns at a statement that changes rows without records. The task stops before the statement.
+    async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str) -> Result<()> {
+        let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
+        let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
+        if settings.is_exact && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
+            self.capture.flush().await?;
+            return Err(Error::fatal(format!("{name}: {problem}. To continue, add `{position}` to `{ACCEPTED_DDL}`")));
+        }
+        // The status keeps only the first warning of a table.
+        tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
+        settings.warn(name, kind, format_args!("{problem} (first at {position})"));
+        Ok(())
+    }
+
     async fn ddl(&mut self, ddl: Ddl, sql: &Text) -> Result<()> {
-        let (settings, capture) = (self.capture.settings.clone(), &mut *self.capture);
+        let settings = self.capture.settings.clone();
+        for name in ddl.names.iter().filter(|_| ddl.changes_rows) {
+            let has_copies = match name.table.is_empty() {
+                true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
+                false => settings.captures(name)?,
+            };
+            if has_copies {
+                self.report_ddl(name, "DDL", CHANGED_ROWS, sql).await?;
+            }
+        }
+        let capture = &mut *self.capture;
         let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
         for name in &ddl.names {
             let is_in_database = settings.captures_database(name)?;
@@ -304,10 +334,6 @@ impl<'a> Changes<'a> {
             capture.server.check_cascades(name, sql)?;
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);
-            }
-            if ddl.changes_rows {
-                let message = "DDL may have changed or removed rows without records; take an incremental snapshot";
-                settings.warn(name, "DDL", message);
             }
             // An unread table may now have a name that the snapshot has passed.
             if let Some(cursor) =

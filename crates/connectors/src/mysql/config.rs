@@ -13,6 +13,7 @@ use crate::incremental;
 
 pub(super) const FAILURE_MODE: &str = "event.processing.failure.handling.mode";
 const INEXACT_MODE: &str = "inexact.copy.handling.mode";
+pub(super) const ACCEPTED_DDL: &str = "inexact.copy.accepted.ddl";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
 const UNSUPPORTED: keys::Unsupported = &[
@@ -149,6 +150,7 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
         keys::failure_key().default_under(connector.name, "fail"),
         choice(INEXACT_MODE, &["warn", "fail"], "Whether a table that cannot be copied exactly fails the task.")
             .default_under(connector.name, "fail"),
+        text(ACCEPTED_DDL, "Patterns for the text or `FILE:POSITION` of DDL that may change rows with only a warning."),
     ]
 }
 
@@ -165,6 +167,7 @@ pub(super) struct Settings {
     pub propagated_types: Patterns,
     /// See [`Settings::inexact`].
     pub is_exact: bool,
+    pub accepted_ddl: Patterns,
     /// For each converter, its columns and whether they must be TINYINT(1).
     booleans: Vec<(Patterns, bool)>,
 }
@@ -200,6 +203,7 @@ impl Settings {
             propagated_columns: Patterns::of(config, "column.propagate.source.type")?,
             propagated_types: Patterns::of(config, "datatype.propagate.source.type")?,
             is_exact: config.text(INEXACT_MODE) == "fail",
+            accepted_ddl: Patterns::of(config, ACCEPTED_DDL)?,
             booleans: config.list("converters").into_iter().map(converter).collect::<Result<_, _>>()?,
             config: config.clone(),
             connector,
@@ -239,6 +243,19 @@ impl Settings {
 
     pub(super) fn captures(&self, name: &Name) -> Result<bool> {
         Ok(!is_system(name) && self.selection.captures(&name.database, &name.table)?)
+    }
+
+    /// False if each pattern of `table.include.list` starts with the plain name of another database.
+    pub(super) fn may_list_tables_of(&self, database: &str) -> bool {
+        let (list, database) = (self.config.text("table.include.list").to_lowercase(), database.to_lowercase());
+        let may_match = |pattern: &str| {
+            let Some((start, rest)) = pattern.split_once('.') else { return pattern.contains(['\\', '[']) };
+            let start = start.trim().trim_start_matches('^').trim_end_matches('\\');
+            let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
+            !start.chars().all(is_plain)
+                || database.strip_prefix(start).is_some_and(|end| end.is_empty() || rest.contains(['*', '+', '.']))
+        };
+        list.trim().is_empty() || list.split([',', '|']).any(may_match)
     }
 
     /// Whether the stream needs the table's rows.

@@ -9,7 +9,7 @@ use super::config::Settings;
 use super::rows::Cell;
 use super::schema_changes;
 use super::table::Table;
-use crate::debezium::envelopes::{self, Envelopes, SKIPPED_TRUNCATE, VERSION, keyed, now_us};
+use crate::debezium::envelopes::{self, Envelopes, VERSION, keyed, now_us};
 use crate::debezium::values::{optional, required, structure};
 
 /// The parts of the `source` field that change.
@@ -105,9 +105,6 @@ impl Events {
     }
 
     pub(super) fn truncate(&mut self, table: &Table, source: &Source) {
-        if self.envelopes.skips("t") {
-            table.warn("truncate", SKIPPED_TRUNCATE);
-        }
         self.push("t", table, Data::NULL, [Value::Null, Value::Null], source, None);
     }
 

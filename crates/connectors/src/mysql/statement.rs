@@ -203,6 +203,16 @@ impl Parser<'_> {
         }
     }
 
+    /// Whether a clause of this ALTER TABLE can change the existing rows or their keys.
+    fn alters_rows(&self) -> bool {
+        let (all, mut depth) = (Vec::from_iter(tokens(self.rest)), 0);
+        let ends_clause = |token: &Token<'_>| {
+            depth += i32::from(is(token, "(")) - i32::from(is(token, ")"));
+            depth == 0 && is(token, ",")
+        };
+        all.split(ends_clause).any(clause_alters_rows)
+    }
+
     fn ddl(&mut self, action: &'static str, renames: bool) -> Statement {
         self.eat("ONLINE");
         let changes_rows = self.eat("OR IGNORE") || action == "DROP" || renames;
@@ -224,13 +234,7 @@ impl Parser<'_> {
                 return Statement::Change(ddl.names.pop());
             }
             ddl.has_boolean = self.has("BOOL BOOLEAN");
-            ddl.changes_rows |= action == "ALTER"
-                && (self.has("MODIFY CHANGE CONVERT TRUNCATE EXCHANGE DISCARD IMPORT DEFAULT AS AUTO_INCREMENT")
-                    || has_primary
-                    || self.has("SERIAL BLACKHOLE")
-                    || self.has_pair(|verb, next| {
-                        is(verb, "DROP RENAME NOT") && !is(next, "INDEX KEY FOREIGN CHECK EXISTS")
-                    }));
+            ddl.changes_rows |= action == "ALTER" && self.alters_rows();
             let is_list = action == "DROP" || renames;
             while self.seek(if is_list { ", TO" } else { "RENAME TABLE" }) {
                 if !self.eat("COLUMN INDEX KEY") {
@@ -243,6 +247,33 @@ impl Parser<'_> {
             return Statement::Other;
         }
         Statement::Ddl(ddl)
+    }
+}
+
+fn clause_alters_rows(clause: &[Token<'_>]) -> bool {
+    let [verb, object, ..] = clause else { return false };
+    let has = |words| clause.iter().any(|token| is(token, words));
+    // The names of indexes and engines can have quotes.
+    let names = |words| clause.iter().any(|token| is(&(token.0.clone(), None), words));
+    match &*verb.0.to_ascii_uppercase() {
+        "WAIT" | "NOWAIT" => {
+            let start = clause.iter().position(|it| !is(it, "WAIT NOWAIT .") && !it.0.starts_with(char::is_numeric));
+            start.is_some_and(|start| start > 0 && clause_alters_rows(&clause[start..]))
+        }
+        "ADD" | "DROP" | "RENAME" if is(object, "INDEX KEY UNIQUE FULLTEXT SPATIAL FOREIGN CHECK CONSTRAINT") => {
+            names("PRIMARY")
+        }
+        "ADD" if is(object, "PARTITION") => false,
+        // A new column is harmless if it is null. Without explicit_defaults_for_timestamp, a TIMESTAMP is NOT NULL.
+        "ADD" => {
+            has("PRIMARY AS AUTO_INCREMENT SERIAL VERSIONING")
+                || (has("TIMESTAMP") && !has("NULL"))
+                || clause.windows(2).any(|pair| is(&pair[0], if is(&pair[1], "NULL") { "NOT" } else { "DEFAULT" }))
+        }
+        "DROP" | "RENAME" | "MODIFY" | "CHANGE" | "CONVERT" | "TRUNCATE" | "EXCHANGE" | "DISCARD" | "IMPORT" => true,
+        // The server drops the rows that no new list has.
+        "REORGANIZE" => has("IN"),
+        _ => has("UNION") || (has("ENGINE") && names("BLACKHOLE MERGE MRG_MYISAM FEDERATED")),
     }
 }
 
