@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 from mysql_debezium import COLUMNS as TYPICAL
@@ -223,5 +224,45 @@ def repeats(it: Pipeline) -> None:
     expect(ids == list(range(1, 61)), str(ids))
 
 
+def interrupt(it: Pipeline, key: str, config: dict[str, object]) -> None:
+    """Stops a snapshot at a row that the broker rejects, and then shortens that row."""
+    it.sql(f"""CREATE TABLE t {key} AS SELECT n id, REPEAT('x', IF(n = 50, 2000000, 1)) note
+               FROM {numbers(1, 60)} ORDER BY n""")
+    it.start({"connector.class": it.server.kind, "max.batch.size": 5} | config)
+    it.fails(f"{it.name}.t")
+    it.sql("SET sql_log_bin = 0; UPDATE t SET note = 'x'")
+
+
+def restarts(it: Pipeline) -> None:
+    """With exactly-once delivery, a snapshot that cannot continue at the next row stops or warns."""
+    key, primary = "snapshot.select.statement.overrides", "(PRIMARY KEY (id))"
+    cases: list[tuple[str, str, dict[str, object], dict[str, object]]] = [
+        ("custom", primary, {key: "custom.t", f"{key}.custom.t": "SELECT * FROM custom.t"}, {}),
+        ("keyed", "", {"message.key.columns": "keyed.t:id"}, {}),
+        ("listed", primary, {}, {"table.exclude.list": "listed.other"})]
+    with exactly_once(it):
+        for name, index, first, second in cases:
+            with closing(Pipeline(name, it.server, it.node, it.worker)) as other:
+                interrupt(other, index, first)
+                other.start(second)
+                other.fails("rows twice")
+                ids = [event["after"]["id"] for event in other.events() if event["op"] == "r"]
+                expect(0 < len(ids) == len(set(ids)), str(ids))
+                other.stream({"inexact.copy.handling.mode": "warn"})
+                other.shows("(repeated)")
+                other.check_copy()
+
+
+def moved(it: Pipeline) -> None:
+    """An interrupted snapshot without a stream has a row whose key has moved into the part that it had read."""
+    with exactly_once(it):
+        interrupt(it, "(PRIMARY KEY (id))", {"snapshot.mode": "initial_only", "inexact.copy.handling.mode": "warn"})
+        it.sql("UPDATE t SET id = 0 WHERE id = 60")
+        it.start()
+        wait_for("the snapshot", lambda: "snapshot" not in it.offset())
+    expect([row["id"] for row in it.copy()] == list(range(60)), "a row is missing")
+
+
 SCENARIOS: list[Callable[[Pipeline], None]] = [
-    odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, many_warnings, repeats]
+    odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, many_warnings, repeats,
+    restarts, moved]

@@ -40,6 +40,8 @@ impl Altered {
         } else if self.unchanged.contains(&capture.server.stored_name(name.clone())) {
             Ok(())
         } else {
+            // The previous table may be one that cannot continue in its middle.
+            capture.flush().await?;
             Err(Error::failed("DDL has altered or replaced it; the snapshot continues when the task restarts"))
         }
     }

@@ -184,6 +184,10 @@ impl Capture {
         if let Some(cursor) =
             offset.snapshot.as_mut().filter(|it| it.selection != snapshot::selection(&self.settings.config))
         {
+            let is_inherited = offset.position.file_id.is_none() && self.settings.streams();
+            if self.settings.takes_snapshot() && (is_inherited || !cursor.table.is_empty()) {
+                self.report_restart("snapshot", "Debezium began it, or an include or exclude list has changed")?;
+            }
             *cursor = Cursor::default();
         }
         let again = (self.settings.snapshot_mode() == "always").then(Cursor::default);
@@ -228,6 +232,15 @@ impl Capture {
         }
         self.settings.warn(subject, kind, message);
         Ok(())
+    }
+
+    /// Reports that a snapshot reads rows again. That is normal without exactly-once delivery.
+    pub(super) fn report_restart(&self, subject: &str, reason: &str) -> Result<()> {
+        let message = format!(
+            "the interrupted snapshot must start again and write rows twice, because {reason}; \
+            delete the topics and reset the offsets"
+        );
+        if self.is_exactly_once { self.settings.inexact(subject, "repeated", message) } else { Ok(()) }
     }
 
     pub(super) fn warn_of_booleans(&self, name: &Name) {

@@ -92,7 +92,13 @@ async fn read(
         is_complete: false,
         selection: selection(&settings.config),
     };
-    let last = stored.last.as_ref().filter(|_| stored.table == cursor.table && stored.order == cursor.order);
+    // Without the stream, a row whose key has moved before `last` would be lost.
+    let is_begun = stored.table == cursor.table;
+    let last = stored.last.as_ref().filter(|_| is_begun && stored.order == cursor.order && settings.streams());
+    if is_begun && last.is_none() {
+        let reason = "continuing needs an unchanged unique key, no custom query, and a `snapshot.mode` that streams";
+        capture.report_restart(&table.id, reason)?;
+    }
     let sql = custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
     let select = Select::start(wire, &sql, &table, custom.is_some()).await?;
     let mut source = capture.snapshot_source(match last {
