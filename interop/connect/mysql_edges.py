@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
@@ -153,6 +154,29 @@ def rebuilt(it: Pipeline) -> None:
     alter_in_snapshot(it, "ALTER TABLE t REBUILD PARTITION p1")
 
 
+def rebuilt_locally(it: Pipeline) -> None:
+    """The same holds for a rebuild that is not in the binlog."""
+    it.sql(f"{TABLE} PARTITION BY HASH (id) PARTITIONS 2; DO SLEEP(1)")
+    alter_in_snapshot(it, "SET sql_log_bin = 0; ALTER TABLE t REBUILD PARTITION p1")
+
+
+def rebuilt_in_chunk(it: Pipeline) -> None:
+    """A chunk that has waited for such a rebuild loses no row."""
+    it.sql(f"""{TABLE} PARTITION BY HASH (id) PARTITIONS 2; INSERT INTO t SELECT n, 0, '' FROM {numbers(1, 60)};
+               DO SLEEP(1)""")
+    it.stream({"snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 5})
+    with Session(it.server.port, it.name) as tool, ThreadPoolExecutor() as pool:
+        tool("DO GET_LOCK('chunk', 600)")
+        command = pool.submit(it.snapshot, f"{it.name}.t", "--wait", "--filter", "GET_LOCK('chunk', 600)")
+        wait_for("the chunk", lambda: "User lock" in str(tool("SHOW PROCESSLIST")))
+        pool.submit(it.sql, "SET sql_log_bin = 0; LOCK TABLES t WRITE; DO SLEEP(0.3);"
+                            "ALTER TABLE t REBUILD PARTITION p1")
+        wait_for("the rebuild", lambda: "metadata lock" in str(tool("SHOW PROCESSLIST")))
+        tool("DO RELEASE_LOCK('chunk')")
+    command.result().check_returncode()
+    it.check_copy()
+
+
 def savepoint_names(it: Pipeline) -> None:
     """Names that differ only in accents are one savepoint."""
     it.sql(f"{TABLE}; CREATE TABLE plain (id int) ENGINE = MyISAM")
@@ -265,4 +289,4 @@ def moved(it: Pipeline) -> None:
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [
     odd_tables, source_types, hidden_key, rebuilt, savepoint_names, temporary, inexact, many_warnings, repeats,
-    restarts, moved]
+    restarts, moved, rebuilt_locally, rebuilt_in_chunk]

@@ -4,7 +4,7 @@
 //! the rows that were copied later. The binlog has those rows only under the temporary name. MySQL also hides
 //! the rows of a rebuilt partition from an older view, without an error.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use connect_api::{Error, Result};
 
@@ -16,18 +16,32 @@ use super::offset::Position;
 use super::server::Server;
 use super::statement::{Query, Statement};
 use super::view::View;
-use super::wire::if_available;
+use super::wire::{Wire, if_available};
+
+pub(super) type BuildTimes = HashMap<Name, String>;
+
+/// When one or all of MySQL's partitioned tables were built. The binlog lacks a rebuild with `sql_log_bin=0`.
+pub(super) async fn build_times(server: &Server, wire: &mut Wire, only: Option<&Name>) -> Result<BuildTimes> {
+    let sql = format!(
+        "SELECT table_schema, table_name, create_time FROM information_schema.tables
+        WHERE create_options LIKE '%partitioned%' AND {}",
+        only.map_or_else(|| "TRUE".to_owned(), Name::condition)
+    );
+    let rows = if server.is_mariadb { Vec::new() } else { wire.rows(&sql).await? };
+    Ok(rows.into_iter().map(|[database, table, time]| (Name { database, table }, time)).collect())
+}
 
 pub(super) struct Altered {
     /// How far the binlog has been searched.
     position: Position,
     unchanged: HashSet<Name>,
+    built: BuildTimes,
 }
 
 impl Altered {
     pub(super) fn since(view: &View, server: &Server) -> Altered {
         let unchanged = view.tables.iter().map(|name| server.stored_name(name.clone())).collect();
-        Altered { position: view.offset.position.clone(), unchanged }
+        Altered { position: view.offset.position.clone(), unchanged, built: view.built.clone() }
     }
 
     /// The view must hold the table's metadata lock. After the error, the task restarts and continues in a new view.
@@ -36,8 +50,11 @@ impl Altered {
         if if_available(self.search(capture).await)?.is_none() {
             let message = "the snapshot can miss rows during an online schema change; \
                 grant REPLICATION SLAVE and REPLICATION CLIENT";
-            capture.settings.inexact("snapshot", "privilege", message)
-        } else if self.unchanged.contains(&capture.server.stored_name(name.clone())) {
+            capture.settings.inexact("snapshot", "privilege", message)?;
+        }
+        let built = build_times(&capture.server, &mut capture.catalog.wire, Some(name)).await?;
+        if built.get(name) == self.built.get(name) && self.unchanged.contains(&capture.server.stored_name(name.clone()))
+        {
             Ok(())
         } else {
             // The previous table may be one that cannot continue in its middle.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use connect_api::{Error, ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
+use super::altered::{BuildTimes, build_times};
 use super::capture::Capture;
 use super::catalog::{Definition, Name, SqlType};
 use super::input::{Input, text};
@@ -40,6 +41,7 @@ struct Reader {
     table: Table,
     key: Vec<usize>,
     filter: String,
+    built: BuildTimes,
     /// The rows to request next, which are fewer if they are large.
     limit: usize,
     chunk: Option<Chunk>,
@@ -231,6 +233,7 @@ impl Reader {
             }
         }
         Ok(Reader {
+            built: build_times(&capture.server, &mut capture.catalog.wire, Some(&name)).await?,
             wire,
             table: capture.table(definition)?,
             key,
@@ -264,6 +267,11 @@ impl Reader {
             }
         }
         wire.query("COMMIT").await?;
+        if !self.built.is_empty()
+            && self.built != build_times(&capture.server, wire, Some(&table.definition.name)).await?
+        {
+            return Err(Error::retriable("a partition was rebuilt"));
+        }
         progress.is_at_end = kept < self.limit && !window.is_full();
         progress.rows += kept as u64;
         self.limit =

@@ -27,7 +27,7 @@ impl Name {
         format!("{}.{}", identifier(&self.database), identifier(&self.table))
     }
 
-    fn condition(&self) -> String {
+    pub(super) fn condition(&self) -> String {
         format!("table_schema = {} AND table_name = {}", literal(&self.database), literal(&self.table))
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use connect_api::{Error, Result};
 
+use super::altered::{BuildTimes, build_times};
 use super::catalog::{Catalog, Name};
 use super::input::malformed;
 use super::offset::{Offset, Position};
@@ -25,6 +26,7 @@ pub(super) struct View {
     pub wire: Wire,
     pub offset: Offset,
     pub tables: Vec<Name>,
+    pub built: BuildTimes,
     /// Whether it can include changes after `offset`.
     pub may_be_ahead: bool,
     /// The connection that holds the lock of `snapshot.locking.mode=extended`.
@@ -39,6 +41,7 @@ impl View {
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
         let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
         let before = catalog.tables().await?;
+        let built = build_times(server, &mut wire, None).await?;
         let mut lock = if wants_lock { lock(server, &before).await? } else { None };
         if wants_lock && lock.is_none() {
             let message = "the snapshot started without a lock, so the stream may repeat some of its changes; it needs \
@@ -68,7 +71,7 @@ impl View {
         if may_lock && tables != before {
             return Err(Error::failed("a table was created or dropped while the snapshot started"));
         }
-        Ok(View { wire, offset, tables, may_be_ahead, _lock: lock })
+        Ok(View { wire, offset, tables, built, may_be_ahead, _lock: lock })
     }
 }
 
