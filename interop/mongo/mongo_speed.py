@@ -73,7 +73,7 @@ def main() -> None:
         with Worker(node.folder, node, "vltava", STRINGS) as worker:
             ours = bench.measure(worker)
             tenfold = [{"$set": {"n": list(range(10))}}, {"$unwind": "$n"}, {"$unset": ["_id", "n"]}]
-            mongo.client.bench.create_collection("large", viewOn="users", pipeline=tenfold)
+            mongo.client.bench.users.aggregate([*tenfold, {"$out": "large"}])
             bench.rate(worker, "copy_existing", "large")
             many = megabytes(worker, "VmHWM")
     print("| Benchmark | mongo-kafka 2.0.1 | Vltava | Ratio | Target |\n|---|--:|--:|--:|--:|")
