@@ -8,6 +8,7 @@ from servers import wait_for
 from topics import expect
 
 ACCEPTED = "inexact.copy.accepted.ddl"
+STRICT = {"inexact.copy.handling.mode": "strict"}
 COLUMNS = "(id int PRIMARY KEY, n decimal(5, 2) DEFAULT 1, s varchar(9), KEY i (n))"
 LISTS = "PARTITION BY LIST (id) (PARTITION p VALUES IN (1, 2), PARTITION q VALUES IN (3))"
 # `$` is the table, and `$_new` an empty table that is not captured.
@@ -26,7 +27,7 @@ OWN = {"mysql": ["ALTER TABLE $ ENGINE = 'blackhole'"],
 
 
 def ddl(it: Pipeline) -> None:
-    """Under the connector's own name, the task stops at those statements that have changed rows, one at a time."""
+    """A strict task stops at those statements that have changed rows, one at a time."""
     def rows(table: str) -> list[object]:
         found = it.sql(f"SHOW TABLES LIKE '{table}'") and it.sql(f"SELECT * FROM {table} ORDER BY id")
         return [[value for value in row if value is not None] for row in found]
@@ -38,7 +39,7 @@ def ddl(it: Pipeline) -> None:
         it.start({ACCEPTED: re.findall(r"`(binlog\S+)`", trace)[0]})
 
     cases = {f"t{index}": sql for index, sql in enumerate(STATEMENTS + OWN[it.server.kind])}
-    it.stream({"connector.class": it.server.kind, "database.include.list": "", "include.schema.changes": False,
+    it.stream({**STRICT, "database.include.list": "", "include.schema.changes": False,
                "table.include.list": r"ddl\.t\d\d?", "skipped.operations": "c,t"})
     it.sql("DROP DATABASE ddl; CREATE DATABASE ddl; CREATE TABLE ddl.zz_marks (id int)")
     changed = [""]
@@ -56,7 +57,7 @@ def ddl(it: Pipeline) -> None:
 def accepted_ddl(it: Pipeline) -> None:
     """A pattern accepts statements in advance, the log has each, and a stop at another repeats no record."""
     it.sql(f"CREATE TABLE t {COLUMNS}")
-    it.stream({"connector.class": it.server.kind, ACCEPTED: r"alter table \S+ modify \S+ varchar\(\d+\)"})
+    it.stream({**STRICT, ACCEPTED: r"alter table \S+ modify \S+ varchar\(\d+\)"})
     it.sql("""ALTER TABLE t MODIFY s varchar(20); ALTER TABLE t
               MODIFY s varchar(30); INSERT INTO t (id) VALUES (1); TRUNCATE t""")
     it.shows("accepted_ddl.t (DDL)")
@@ -66,4 +67,13 @@ def accepted_ddl(it: Pipeline) -> None:
     expect([event["op"] for event in it.events()] == ["c", "t"], str(it.events()))
 
 
-SCENARIOS: list[Callable[[Pipeline], None]] = [ddl, accepted_ddl]
+def wider_column(it: Pipeline) -> None:
+    """By default, a migration does not stop the task."""
+    it.sql(f"CREATE TABLE t {COLUMNS}")
+    it.stream({"connector.class": it.server.kind})
+    it.sql("ALTER TABLE t MODIFY s varchar(20); INSERT INTO t (id) VALUES (1)")
+    it.shows("wider_column.t (DDL)")
+    expect([event["op"] for event in it.events()] == ["c"], str(it.events()))
+
+
+SCENARIOS: list[Callable[[Pipeline], None]] = [ddl, accepted_ddl, wider_column]

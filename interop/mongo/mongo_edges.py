@@ -113,9 +113,11 @@ def dotted_name_is_reported(rig: Rig) -> None:
     for name, keys in [("dots", {}), ("expanded", {"change.stream.show.expanded.events": True})]:
         rig.source(name, "dots", keys)
         rig.sink(name, EVENTS)
-    rig.sink("exact", EVENTS | EXACT_SINK | {"topics": "dots", "topic.override.dots.collection": "exact"})
+    for name, mode in [("exact", {MODE: "strict"}), ("nested", {})]:
+        rig.sink(name, EVENTS | EXACT_SINK | mode | {"topics": "dots", "topic.override.dots.collection": name})
     dots.insert_one({"a": {"b": 1}, "padding": "x" * 300})
     dots.update_one({}, {"$set": {"a.b": 2}})
+    wait_for("the nested update", lambda: rig.mongo.client.copy.nested.find_one({"a.b": 2}))
     dots.update_one({}, [{"$replaceWith": {"$setField": {"field": "a.b", "input": "$$ROOT", "value": 3}}}])
     rig.wait_for_status("dots-sink", "read as a nested field")
     rig.wait_for_status("exact-sink", MODE)

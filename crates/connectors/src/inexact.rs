@@ -8,15 +8,33 @@ const MODE: &str = "inexact.copy.handling.mode";
 
 /// The default is `fail` under the short names. The original's configurations run unchanged, with warnings.
 pub(crate) fn key(short_names: &[&str]) -> Key {
-    let key = Key::new(MODE, KeyType::String, "Whether data that cannot be copied exactly stops the task.");
-    let key = key.one_of(&["warn", "fail"]).default("warn");
+    let doc = "`fail` stops the task at data that cannot be copied exactly, and `strict` also where that is uncertain.";
+    let key = Key::new(MODE, KeyType::String, doc).one_of(&["warn", "fail", "strict"]).default("warn");
     short_names.iter().fold(key, |key, name| key.default_under(name, "fail"))
 }
 
+pub(crate) fn stops(config: &Config) -> bool {
+    config.text(MODE) != "warn"
+}
+
+pub(crate) fn is_strict(config: &Config) -> bool {
+    config.text(MODE) == "strict"
+}
+
+pub(crate) fn failure(subject: impl Display, message: impl Display) -> Error {
+    Error::fatal(format!("{subject}: {message}. To accept this, set `{MODE}=warn`"))
+}
+
 /// Stops the task, or warns once for each subject.
+#[cfg(feature = "mongodb")]
 pub(crate) fn report(config: &Config, subject: &str, message: impl Display) -> Result<()> {
-    if config.text(MODE) == "fail" {
-        return Err(Error::fatal(format!("{subject}: {message}. To accept this, set `{MODE}=warn`")));
+    if stops(config) { Err(failure(subject, message)) } else { report_risk(config, subject, message) }
+}
+
+/// For a case in which the copy may well be exact. It stops only a `strict` task, and otherwise warns.
+pub(crate) fn report_risk(config: &Config, subject: &str, message: impl Display) -> Result<()> {
+    if is_strict(config) {
+        return Err(failure(subject, message));
     }
     config.warnings().warn(subject, message);
     Ok(())

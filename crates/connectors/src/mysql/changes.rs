@@ -290,7 +290,8 @@ impl<'a> Changes<'a> {
     async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str) -> Result<()> {
         let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
         let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
-        if settings.is_exact && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
+        let is_strict = crate::inexact::is_strict(&settings.config);
+        if is_strict && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
             self.capture.flush().await?;
             return Err(Error::fatal(format!("{name}: {problem}. To continue, add `{position}` to `{ACCEPTED_DDL}`")));
         }

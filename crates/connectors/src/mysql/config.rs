@@ -9,10 +9,9 @@ use super::catalog::{Column, Name, SqlType};
 use super::connection::{Endpoint, INITIAL_STATEMENTS, SSL_MODE};
 use crate::debezium::keys::{self, choice, flag, ignored, number, text};
 use crate::debezium::selection::{Filter, Patterns, Selection};
-use crate::incremental;
+use crate::{incremental, inexact};
 
 pub(super) const FAILURE_MODE: &str = "event.processing.failure.handling.mode";
-const INEXACT_MODE: &str = "inexact.copy.handling.mode";
 pub(super) const ACCEPTED_DDL: &str = "inexact.copy.accepted.ddl";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
@@ -148,9 +147,8 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
         text("column.propagate.source.type", "Patterns for `DATABASE.TABLE.COLUMN`. Their schemas get the SQL type."),
         text("datatype.propagate.source.type", "Patterns for `DATABASE.TABLE.TYPE`. Their schemas get the SQL type."),
         keys::failure_key().default_under(connector.name, "fail"),
-        choice(INEXACT_MODE, &["warn", "fail"], "Whether a table that cannot be copied exactly fails the task.")
-            .default_under(connector.name, "fail"),
-        text(ACCEPTED_DDL, "Patterns for the text or `FILE:POSITION` of DDL that may change rows with only a warning."),
+        inexact::key(&[connector.name]),
+        text(ACCEPTED_DDL, "Patterns for the text or `FILE:POSITION` of DDL that does not stop a `strict` task."),
     ]
 }
 
@@ -202,7 +200,7 @@ impl Settings {
             includes_query: config.flag("include.query"),
             propagated_columns: Patterns::of(config, "column.propagate.source.type")?,
             propagated_types: Patterns::of(config, "datatype.propagate.source.type")?,
-            is_exact: config.text(INEXACT_MODE) == "fail",
+            is_exact: inexact::stops(config),
             accepted_ddl: Patterns::of(config, ACCEPTED_DDL)?,
             booleans: config.list("converters").into_iter().map(converter).collect::<Result<_, _>>()?,
             config: config.clone(),
@@ -219,7 +217,7 @@ impl Settings {
     /// Fails or warns, as configured, where Debezium continues with a copy that may differ.
     pub(super) fn inexact(&self, subject: impl Display, kind: &str, message: impl Display) -> Result<()> {
         if self.is_exact {
-            return Err(Error::fatal(format!("{subject}: {message}. To accept this, set `{INEXACT_MODE}=warn`")));
+            return Err(inexact::failure(subject, message));
         }
         self.warn(subject, kind, message);
         Ok(())

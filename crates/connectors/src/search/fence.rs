@@ -124,7 +124,7 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     if server.requests_in_doubt() > 0 {
         return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
     }
-    crate::inexact::report(&server.config, NULLS, message)
+    crate::inexact::report_risk(&server.config, NULLS, message)
 }
 
 /// Returns whether `index.gc_deletes` is long enough afterwards.

@@ -171,8 +171,7 @@ async fn request_delayed_past_gc_deletes_does_not_restore_a_document() {
     let batch = [(0, plain("{}")), (1, Data::NULL)].map(|(at, it)| record("late", at, Data::schemaless(4), it));
     for (gc_deletes, expected) in [("59m", Err(ErrorKind::Fatal)), ("1h", Ok(()))] {
         server.call(Method::PUT, "/late/_settings", json!({"gc_deletes": gc_deletes})).await;
-        let url = delaying_proxy(server.clone(), Arc::default(), false).await;
-        let (_, mut task) = task(&url, &[("inexact.copy.handling.mode", "warn")]).await;
+        let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), false).await, &[]).await;
         task.put(&batch[1..]).await.unwrap();
         assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
     }
@@ -185,7 +184,8 @@ async fn task_without_an_alias_raises_gc_deletes_or_stops() {
     server.call(Method::PUT, "/behind", json!({"aliases": {"front": {}}})).await;
     let batch = [record("front", 1, Data::schemaless(1), Data::NULL)];
     for (may_manage, expected) in [(false, Err(ErrorKind::Fatal)), (true, Ok(())), (false, Ok(()))] {
-        let (_, mut task) = task(&delaying_proxy(server.clone(), Arc::default(), may_manage).await, &[]).await;
+        let url = delaying_proxy(server.clone(), Arc::default(), may_manage).await;
+        let (_, mut task) = task(&url, &[("inexact.copy.handling.mode", "strict")]).await;
         assert_eq!(task.put(&batch).await.map_err(|error| error.kind), expected);
     }
     let settings = server.call(Method::GET, "/behind/_settings", Value::Null).await;

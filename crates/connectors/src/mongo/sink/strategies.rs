@@ -67,7 +67,7 @@ impl Strategy {
             && self.ids.make(documents).ok() != Some(id)
         {
             let message = "a value's `_id` differs from its key's, so its tombstone may miss it; set this key";
-            inexact::report(&self.config, OVERWRITES, message)?;
+            inexact::report_risk(&self.config, OVERWRITES, message)?;
         }
         match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
             (None, _) if self.deletes => Write::delete(self.key(self.ids.make(documents)?, self.deletes_by_fields)?),
@@ -95,7 +95,7 @@ impl Strategy {
         }
         let key = self.key(id, self.class.contains("BusinessKey"))?;
         if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
-            inexact::report(
+            inexact::report_risk(
                 &self.config,
                 STRATEGY,
                 "a field whose name has a dot is written as a path; replace the document instead",

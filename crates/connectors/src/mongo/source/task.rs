@@ -99,7 +99,7 @@ impl ChangeTask {
             }
             (.., None) => {
                 let message = "an interrupted copy has no token, so deletes since its first start are missing";
-                inexact::report(&config, "startup.mode", message)?;
+                inexact::report_risk(&config, "startup.mode", message)?;
             }
         }
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
@@ -297,7 +297,7 @@ impl SourceTask for ChangeTask {
             let current = self.queries.namespaces(&self.client).await?;
             if let Some((database, name)) = copy.all.iter().find(|it| current.binary_search(it).is_err()) {
                 let message = format!("{database}.{name} was renamed or dropped, so its copy may be incomplete");
-                inexact::report(&self.config, "database", message)?;
+                inexact::report_risk(&self.config, "database", message)?;
             }
             self.copy = None;
             self.host.set_detail("copy", serde_json::Value::Null);
