@@ -44,6 +44,10 @@ impl Log {
             finished.remove(&self.home)?;
             return Err(error);
         }
+        // `vltava-run` gets the new length. If a power failure brought the shorter file back, it would look truncated.
+        if finished.size > old[0].size() {
+            self.home.sync_names()?;
+        }
         let mut paths = Vec::new();
         let behind = state.segments[first + old.len()].base_offset;
         for (index, segment) in old.iter().enumerate() {

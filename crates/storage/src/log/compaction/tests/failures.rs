@@ -60,6 +60,26 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
     assert!(cuts > 100, "{cuts}");
 }
 
+/// `vltava-run` has the length of the merged segment, which exceeds that of the first one that it replaces.
+#[test]
+fn power_cut_after_a_merge_leaves_no_segment_missing() {
+    for seed in 0..30 {
+        let simulated = SimulatedDisk::new(seed);
+        let mut bench = Bench::on(simulated.disk(), options());
+        for key in 0..3 {
+            append(&bench, trusted(keyed(&[(key, Some(10))], Codec::None)));
+            bench.log().roll().unwrap();
+        }
+        bench.checkpoint();
+        clean(&bench, None, 0, &OPTIONS).unwrap();
+        let (run, logs) = (crate::Run::new(1, false, Vec::new()), || bench.log.iter().cloned().collect());
+        bench.directory.as_ref().unwrap().record_run(&run, &logs).unwrap();
+        simulated.restore_power();
+        assert!(bench.crash().is_empty());
+        assert!(bench.directory.as_ref().unwrap().missing_segments().unwrap().is_empty(), "seed {seed}");
+    }
+}
+
 #[test]
 fn failure_at_any_operation_of_a_run_loses_nothing() {
     for operation in 0.. {
