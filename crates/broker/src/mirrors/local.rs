@@ -119,6 +119,9 @@ impl Mirrors {
         mut led: Vec<Arc<Partition>>,
     ) -> Result<Vec<Replica>> {
         self.check_current(task)?;
+        if task.kind == SEAL {
+            self.checkpoint_log_starts(&led)?;
+        }
         led.retain(|partition| partition.is_leader());
         let (seals, now_ms) = (task.kind == SEAL, self.now_ms());
         let write = move || {
@@ -142,6 +145,26 @@ impl Mirrors {
             replicas.push(Replica { committed_end, error: error.into(), ..self.replica(running, &partition) });
         }
         Ok(replicas)
+    }
+
+    /// After a switch, no fetch restores a log start offset that a crash has lost.
+    fn checkpoint_log_starts(&self, replicas: &[Arc<Partition>]) -> Result<()> {
+        let logs = &self.parts.logs;
+        if replicas.iter().any(|it| it.log_start() > 0) {
+            logs.partitions.activity().uploads.log_start_moved.notify_one();
+            for (directory, all) in logs.directories.grouped(&logs.partitions.all()) {
+                // The replicas in a failed directory are offline, and must not stop the others.
+                if let Err(error) = tasks::block_in_place(|| directory.write_log_starts(&all))
+                    && directory.failure().is_none()
+                {
+                    return Err(unavailable(format!(
+                        "broker {} cannot store its log start offsets: {error}",
+                        logs.node
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Prints the metrics of the partitions that this broker leads.

@@ -200,6 +200,14 @@ impl Mirrors {
         let groups = self.check_groups(source, view, &pending, &ends, response).await?;
         let starts = source.offsets_at(&topics, EARLIEST).await;
         for topic in &pending {
+            let keeps_more = |key: &&Key| {
+                let own = status.leaders.get(*key).filter(|_| source.settings.follows_log_start);
+                own.zip(starts.get(*key)).is_some_and(|(own, start)| own.log_start_offset < *start)
+            };
+            if let Some((name, number)) = topic.keys().iter().find(keeps_more) {
+                let cause = format!("{name}-{number} still has records that the source has deleted");
+                response.blockers.push(format!("{cause}: wait, or keep them with log.start.follow=false").into());
+            }
             let deleted = |key: &Key| Some((status.leaders.get(key)?.log_start_offset - starts.get(key)?).max(0));
             if let count @ 1.. = topic.keys().iter().filter_map(deleted).sum::<i64>() {
                 let name = &topic.image.name;

@@ -63,6 +63,9 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
             Err(reason) => waiting.push(reason.into()),
         }
     }
+    if !waiting.is_empty() {
+        waiting.splice(0..0, reports.errors.iter().map(|it| it.message.clone()));
+    }
     if !updates.is_empty() {
         let count = updates.len();
         mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;

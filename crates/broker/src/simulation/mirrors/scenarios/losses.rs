@@ -312,3 +312,20 @@ fn fail_back_with_split_transaction(crashes: bool) {
     let copies = old.machine(1).node().unwrap().directories.at(0).unwrap().strays().unwrap();
     assert!(copies.len() == 2 && copies.iter().any(|it| it.bytes > 5_000));
 }
+
+#[test]
+fn records_that_the_source_has_deleted_do_not_return_after_a_switch_and_a_crash() {
+    let values = [("promote", 0), ("failover", 10_000)].map(|(switch, delay_ms)| {
+        // The rate delays the fetch that shows the deletion.
+        let pair = pair_of(&single(), &single(), &[]).copy(&[("bytes.per.second", "10")]);
+        pair.source().delete_before(2);
+        let mut target = pair.target();
+        target.run_for(delay_ms);
+        target.until_done(&action(FORTH, switch));
+        let before = target.leader(TOPIC, 0).log_start();
+        target.kill(1);
+        target.restart(1);
+        (before, target.values().concat())
+    });
+    assert!(values.iter().all(|(start, values)| *start == 2 && values == "c"), "{values:?}");
+}
