@@ -166,6 +166,21 @@ fn is_amount(number: &str, places: usize) -> bool {
     })
 }
 
+/// Most long numbers are the shortest text of a double, which is the quickest to print.
+fn is_shortest(text: &str, double: f64) -> bool {
+    let mut shortest = [0; 32];
+    serde_json::to_writer(&mut shortest[..], &double).is_ok()
+        && shortest.strip_prefix(text.as_bytes()).is_some_and(|rest| rest.first() == Some(&0))
+}
+
+/// Whether JSON gets other digits for `double` than those of `text`, which passes [`keeps_digits`].
+#[inline]
+pub(crate) fn is_printed_differently(text: &str, double: f64) -> bool {
+    text.len() > f64::DIGITS as usize + 1
+        && !is_shortest(text, double)
+        && !has_same_digits(text, &crate::java_float(double))
+}
+
 /// Like [`keeps_digits`], for a number without a declared type that `print` will write again. Printers differ on a
 /// double that is halfway between two shortest texts, such as 80046999920793.125.
 #[inline]
@@ -185,10 +200,8 @@ pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -
     if text.len() < 2 * size_of::<F>() && !text.bytes().any(|byte| byte | 0x20 == b'e') {
         return true;
     }
-    // Most long numbers are the shortest text of a double, which is the quickest to print.
-    let (wide, mut shortest): (f64, _) = (float.into(), [0; 32]);
-    let is_printed = serde_json::to_writer(&mut shortest[..], &wide).is_ok();
-    if is_printed && shortest.strip_prefix(text.as_bytes()).is_some_and(|rest| rest.first() == Some(&0)) {
+    let wide: f64 = float.into();
+    if is_shortest(text, wide) {
         return true;
     }
     let Some(digits) = significant(text).filter(|_| wide.is_finite()) else { return false };

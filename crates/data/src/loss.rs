@@ -44,6 +44,7 @@ losses! {
     InvalidText "invalid text was replaced by U+FFFD",
     Reformatted "the text of a header was read as a number that is printed differently",
     AsText "values without a common column type were written as strings of JSON",
+    Shortened "a JSON number of 16 or 17 digits was read as a float64 that is printed with other last digits",
 }
 
 impl Loss {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::scan::{Scanner, utf8};
 use super::{MAX_DEPTH, Options, Syntax, UNION};
-use crate::decimal::{keeps_digits, keeps_digits_with};
+use crate::decimal::{is_printed_differently, keeps_digits, keeps_digits_with};
 use crate::{Decimal, Error, Field, Logical, Loss, Losses, Result, Schema, Struct, Text, Type, Value};
 
 /// The most values of one payload that come from its schema: missing fields and the contents of defaults. Without a
@@ -99,7 +99,10 @@ impl Reader<'_> {
             _ => match self.scanner.number()? {
                 (text, true) => text.parse().map(Value::Int64).or_else(|_| text.parse().map(Value::Decimal)),
                 (text, false) => match text.parse::<f64>() {
-                    Ok(float) if keeps_digits_with(text, float, crate::java_float) => Ok(float.into()),
+                    Ok(float) if keeps_digits_with(text, float, crate::java_float) => {
+                        Loss::Shortened.note_if(is_printed_differently(text, float));
+                        Ok(float.into())
+                    }
                     _ => text.parse().map(Value::Decimal),
                 },
             },

@@ -115,6 +115,16 @@ fn numbers_keep_their_digits() {
 }
 
 #[test]
+fn number_without_a_schema_keeps_its_digits_or_is_reported() {
+    for step in 0..8000u64 {
+        let mut number = (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (8 << 53) + (1 << 50)).to_string();
+        number.insert(1 + step as usize % 15, '.');
+        let (written, losses) = crate::Losses::of(|| rewritten(&number));
+        assert_eq!(crate::decimal::has_same_digits(&number, &written), losses.is_empty(), "{number} {written}");
+    }
+}
+
+#[test]
 fn amounts_are_rewritten_unchanged_and_printed_floats_are_not_rounded() {
     use crate::{Losses, decimal::has_same_digits, java_float};
     for step in 0..8000u64 {
