@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from brokers import KAFKA_LIBS, Broker, Cluster, cluster
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaException, Producer
 from servers import QUICK_JVM, TIMEOUT_SECONDS, Server, wait_for, write_properties
 
 from support import await_leaders, batches, client_file, describe, expect, expect_in, run, vltava
+from tombstones import check_tombstones
 
 PARTITIONS = 3
 CODECS = ["lz4", "zstd", "gzip", "snappy", "none"]
@@ -69,9 +70,15 @@ def keep_writing(nodes: Cluster, committed: list[str], stop: threading.Event) ->
         values = write(producer, "orders", f"{nodes.name}-{count}")
         if count % 3 == 0:
             producer.abort_transaction(TIMEOUT_SECONDS)
-        else:
+            continue
+        try:
             producer.commit_transaction(TIMEOUT_SECONDS)
             committed += values
+        except KafkaException as error:
+            # A restart of Kafka 2.8 can fail a delivery.
+            if nodes.name != "kafka-2.8" or not error.args[0].txn_requires_abort():
+                raise
+            producer.abort_transaction(TIMEOUT_SECONDS)
 
 
 def read_with_librdkafka(nodes: Cluster, count: int) -> list[str]:
@@ -125,6 +132,7 @@ def check_apache(folder: Path) -> Iterator[str]:
         client_file(source, "source")
         compact(source)
         yield from check_promotion(source, target)
+        yield from check_tombstones(source)
         yield from check_failover(source, target)
 
 
