@@ -82,6 +82,11 @@ impl Snapshot {
         let Some(cursor) = self.progress.cursor.take() else { return Ok(()) };
         let Some(index) = self.pending.iter().position(|table| table.oid == cursor.table) else { return Ok(()) };
         if order(capture, &self.pending[index]).await?.is_some_and(|key| key.columns == cursor.columns) {
+            if !capture.settings.streams() {
+                let message = "`initial_only` continues after a restart, so a row whose key has changed meanwhile \
+                    can be missing or repeated; reset the offsets, or use `snapshot.mode=initial`";
+                capture.settings.warn(&self.pending[index].id(), "resumed", message);
+            }
             self.pending[..=index].rotate_right(1);
             self.progress.cursor = Some(cursor);
         }

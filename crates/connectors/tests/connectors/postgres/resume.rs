@@ -24,6 +24,19 @@ fn replay(records: &[Record], is_exact: bool) -> Vec<String> {
     rows
 }
 
+#[tokio::test]
+async fn snapshot_without_a_stream_warns_when_it_resumes() {
+    let sql = format!("{TABLE}; INSERT INTO t SELECT generate_series(1, 100)");
+    let keys = [("max.batch.size", "20"), ("snapshot.mode", "initial_only")];
+    let Some(mut fixture) = Fixture::new(&sql, &keys).await else { return };
+    for is_resumed in [false, true] {
+        fixture.start().await.unwrap();
+        while fixture.next().await.is_empty() {}
+        assert_eq!(fixture.host.warnings().messages().contains_key("public.t (resumed)"), is_resumed);
+        fixture.crash().await;
+    }
+}
+
 /// Crashes after every few batches, and changes rows on both sides of the cursor while the task is down.
 async fn interrupted_snapshot(key_type: &str, is_exact: bool) {
     let tables = ["a", "b", "c"];
