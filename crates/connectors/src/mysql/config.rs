@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use connect_api::{Config, ConfigError, ConnectorContext, Error, Key, KeyType, Result};
+use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType, Result};
 
 use super::MySqlConnector;
 use super::catalog::{Column, Name, SqlType};
