@@ -170,7 +170,7 @@ def record_changes_only_its_own_document(rig: Rig) -> None:
 def retry_does_not_duplicate_documents(rig: Rig) -> None:
     rig.mongo.client.shop.retried.insert_many({"n": it} for it in range(5))
     rig.source("retried", "retried", COPY | {"publish.full.document.only": True})
-    with rig.failing("update", {"times": 2}, writeConcernError={"code": 64, "errmsg": "timed out"}):
+    with rig.failing("update", {"times": 3}, writeConcernError={"code": 64, "errmsg": "timed out"}):
         rig.sink("retried", {"document.id.strategy.overwrite.existing": True, "max.batch.size": 2})
         wait_for("the sink's offset", lambda: offset(rig.worker, "retried-sink") == {"kafka_offset": 5})
     found = sorted(it["n"] for it in rig.mongo.client.copy.retried.find())

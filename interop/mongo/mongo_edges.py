@@ -1,14 +1,16 @@
 """Checks of unusual documents and configurations: the copy equals the source, or the task reports why it does not."""
 
 import json
+import signal
 import time
 
 import bson
-from servers import wait_for
+from servers import Worker, wait_for
 from topics import expect
 
+from mongo_proxy import DelayingProxy
 from mongo_rig import COPY, EVENTS, Rig
-from mongo_server import DEPRECATED, PACKAGE, offset, raw, replica_set, stop
+from mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replica_set, stop
 
 DOCUMENTS = {"publish.full.document.only": True}
 TOLERANT = {"errors.tolerance": "all"}
@@ -153,15 +155,64 @@ def stalled_write_does_not_replace_a_newer_document(rig: Rig) -> None:
         return any(client.admin.aggregate([{"$currentOp": {}}, {"$match": {"command.update": "stalled"}}]))
 
     rig.source("stalled", "stalled", DOCUMENTS)
-    client.shop.stalled.insert_one({"_id": 1, "n": 1})
+    rig.sink("stalled", {})
+    rig.wait_for_copy("stalled", "stalled")
     with rig.failing("update", {"times": 1}, blockConnection=True, blockTimeMS=15_000):
-        rig.sink("stalled", {})
+        client.shop.stalled.insert_one({"_id": 1, "n": 1})
         wait_for("the delayed command", is_running)
         rig.worker.kill()
         client.shop.stalled.replace_one({"_id": 1}, {"n": 2})
         rig.worker.start()
         wait_for("the end of the command", lambda: not is_running())
     rig.wait_for_copy("stalled", "stalled")
+
+
+def freeze_owner(rig: Rig, name: str, keys: dict[str, object]) -> str:
+    """Freezes a worker whose first command is on the network, until another has written more. Returns its log."""
+    source = rig.mongo.client.shop[name]
+    rig.source(name, name, DOCUMENTS)
+    source.insert_many({"_id": it, "state": "outdated"} for it in range(3))
+    rig.values(name, 3)
+    # The worker stays in the workers' group, so it does not abort the task when it wakes.
+    settings = {**STRINGS, "session.timeout.ms": 120_000,
+                "consumer.session.timeout.ms": 3000, "consumer.heartbeat.interval.ms": 300}
+    with (DelayingProxy(rig.mongo.primary().port, b"outdated") as proxy,
+          Worker(rig.node.folder, rig.node, name, settings, name) as former):
+        Rig(rig.node, rig.mongo, former).sink(name, keys | {"connection.uri": proxy.uri, "max.batch.size": 1})
+        wait_for("the first command", proxy.delayed.is_set)
+        assert former.process
+        former.process.send_signal(signal.SIGSTOP)
+        for key in range(3):
+            source.replace_one({"_id": key}, {"state": "new"})
+        rig.sink(name, {})
+        wait_for("the new owner's offset", lambda: offset(rig.worker, f"{name}-sink") == {"kafka_offset": 6})
+        proxy.released.set()
+        wait_for("the response to the late command", proxy.completed.is_set)
+        former.process.send_signal(signal.SIGCONT)
+        former.stop()
+        return former.log.read_text()
+
+
+def former_owner_does_not_replace_a_newer_document(rig: Rig) -> None:
+    freeze_owner(rig, "frozen", {})
+    found = [it["state"] for it in rig.mongo.client.copy.frozen.find()]
+    expect(found == ["new"] * 3, f"the copy has {found}")
+
+
+def former_owner_reports_a_late_insert(rig: Rig) -> None:
+    log = freeze_owner(rig, "late", {
+        "writemodel.strategy": f"{PACKAGE}.sink.writemodel.strategy.InsertOneDefaultStrategy",
+        "document.id.strategy.overwrite.existing": True})
+    count = rig.mongo.client.copy.late.count_documents({"state": "outdated"})
+    expect(count == 1 and "late-0 at offset 0 (late write)" in log, f"{count} late inserts: {log}")
+
+
+def slow_commands_are_applied(rig: Rig) -> None:
+    """Each command needs longer than the usual lease to start."""
+    rig.source("slow", "slow", DOCUMENTS)
+    with rig.failing("update", "alwaysOn", blockConnection=True, blockTimeMS=2500):
+        rig.sink("slow", {})
+        rig.wait_for_copy("slow", "slow")
 
 
 def split_event_becomes_one_record(rig: Rig) -> None:
@@ -207,4 +258,5 @@ EDGES = [changed_hosts_leave_no_gap, collation_selects_the_same_in_copy_and_stre
          changed_value_warns_or_stops_the_source,
          unusual_documents_are_kept_or_reported, dotted_name_is_reported, wrong_sink_configuration_is_reported]
 LONG_EDGES = [new_oplog_is_a_gap, split_event_becomes_one_record, stream_resumes_across_invalidations,
-              stalled_write_does_not_replace_a_newer_document]
+              stalled_write_does_not_replace_a_newer_document, former_owner_does_not_replace_a_newer_document,
+              former_owner_reports_a_late_insert, slow_commands_are_applied]

@@ -9,6 +9,7 @@ mod documents;
 mod handlers;
 mod ids;
 mod keys;
+mod lease;
 mod processors;
 mod projection;
 mod route;

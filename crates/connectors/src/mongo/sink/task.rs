@@ -13,8 +13,10 @@ use mongodb::ClientSession;
 use mongodb::bson::raw::CString;
 use mongodb::bson::{Bson, Document, RawArrayBuf, RawDocument, doc};
 use mongodb::options::Acknowledgment;
+use tokio::time::Instant;
 
 use super::keys::TIME_FIELD;
+use super::lease::{self, Lease};
 use super::route::{Route, Routes};
 use super::timeseries;
 use super::writes::{INSERT, UPDATE, Write};
@@ -53,8 +55,9 @@ pub(super) struct WriteTask {
     write_concern: Document,
     /// It marks the commands of all tasks of the connector.
     comment: String,
-    /// Whether a command may be running that the session does not order before the next one.
-    must_wait: bool,
+    lease: Lease,
+    /// Until then, a command may start that the session does not order before the next one.
+    wait_until: Option<Instant>,
     /// `None` if the server has no retryable writes.
     session: Option<ClientSession>,
     txn_number: i64,
@@ -96,7 +99,8 @@ impl WriteTask {
             worker_tolerates: config.text("errors.tolerance").trim().eq_ignore_ascii_case("all"),
             write_concern: write_concern(&client),
             comment: format!("vltava-connect {}", context.connector.name),
-            must_wait: true,
+            lease: Lease::new(&context),
+            wait_until: None,
             host: context.host,
             client,
             routes,
@@ -160,6 +164,9 @@ impl WriteTask {
         let ((database, collection), (name, list)) = (&first.namespace, first.write.command);
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
         command.insert("comment", &self.comment);
+        if let Some(deadline) = self.lease.begin(&self.client, &first.namespace, first.write.command, records).await? {
+            command.insert("let", deadline);
+        }
         if self.session.is_some() {
             command.insert("txnNumber", self.txn_number);
         }
@@ -176,14 +183,14 @@ impl WriteTask {
                 self.limit = count.div_ceil(2);
                 return Ok((count == 1).then(|| (client::code(&error), failure(error))));
             }
-            response => response.map_err(failure)?,
+            response => response.map_err(|it| self.lease.retry_if_expired(failure(it)))?,
         };
         if let Ok(error) = response.get_document("writeConcernError") {
             return Err(describe(error).1);
         }
         let error = response.get_array("writeErrors").and_then(|it| it.get_document(0)).ok();
         if let Some((_, error)) = error.map(describe).filter(|(code, _)| !is_about_record(*code)) {
-            return Err(error);
+            return Err(self.lease.retry_if_expired(error));
         }
         let applied = error.map_or(count, |it| (it.get_i32("index").unwrap_or(0) as usize).min(count - 1));
         let unmatched = response.get_i32("n").map_or(0, |matched| applied.saturating_sub(matched as usize));
@@ -240,9 +247,10 @@ impl WriteTask {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
         while let Some(Pending { route, namespace, .. }) = self.pending.front() {
             let route = route.clone();
-            if self.must_wait {
+            if let Some(end) = self.wait_until {
+                tokio::time::sleep_until(end).await;
                 super::running::wait(&self.client, &route.config, &self.comment).await?;
-                self.must_wait = false;
+                self.wait_until = None;
             }
             if route.config.get(TIME_FIELD).is_some() && !self.time_series.contains(namespace) {
                 timeseries::create(&self.client, namespace, &route.config).await?;
@@ -256,6 +264,7 @@ impl WriteTask {
             if let Some((code, error)) = rejected {
                 self.recover(records, code, error).await?;
             }
+            self.lease.finish(records).await?;
             if self.commands.is_multiple_of(route.config.count("rate.limiting.every.n")) {
                 let _ =
                     tokio::time::timeout(route.config.millis("rate.limiting.timeout"), self.host.interrupted()).await;
@@ -268,7 +277,16 @@ impl WriteTask {
 #[async_trait]
 impl SinkTask for WriteTask {
     async fn open(&mut self, _: &[(TopicPartition, Option<CommittedOffset>)]) -> Result<()> {
-        self.must_wait = true;
+        self.wait_until = Some(Instant::now() + lease::TERM);
+        Ok(())
+    }
+
+    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        self.lease.release();
+        if self.batch.iter().any(|it| partitions.contains(&it.0)) {
+            // Another owner may repeat the start of the batch, so the task must not continue in its middle.
+            self.batch.clear();
+        }
         Ok(())
     }
 
@@ -280,7 +298,9 @@ impl SinkTask for WriteTask {
         let outcome = self.write(records).await;
         if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Retriable) {
             self.batch = batch;
-            self.must_wait |= self.session.is_none();
+            if self.session.is_none() {
+                self.wait_until = Some(Instant::now() + lease::TERM);
+            }
         }
         outcome
     }
