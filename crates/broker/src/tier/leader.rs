@@ -5,6 +5,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use storage::{AbortedList, IndexBuilder, StartState, StorageError, Tiering};
 use tiering::{Author, Chain, ChunkChecksums, Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest};
@@ -31,6 +32,9 @@ pub(super) struct Leader<'m> {
     pub(super) failed_copy: Option<Box<Draft>>,
     /// The end of the last segment that this leader has copied.
     pub(super) copied_end: Offset,
+    /// No upload of this or an earlier leader has a higher generation. The catalog can forget a segment that is still
+    /// in the store, and a restore must not prefer that one to a later version.
+    used_generation: AtomicU64,
     /// The catalog's reset count when it was last compared with the store.
     pub(super) reconciled_at: Option<u64>,
     pub(super) next_gap_search: Instant,
@@ -67,6 +71,7 @@ impl<'m> Leader<'m> {
             epoch,
             failed_copy: None,
             copied_end: 0,
+            used_generation: AtomicU64::new((epoch as u64) << 32),
             reconciled_at: None,
             next_gap_search: now,
             next_repair: now,
@@ -94,13 +99,13 @@ impl<'m> Leader<'m> {
         Uuid::from_random(self.remote.client.random.next_16())
     }
 
-    /// A generation that shadows all segments but this one, also those of earlier leaders that the catalog has forgotten.
+    /// A generation that shadows all segments but this one, also those that the catalog has forgotten.
     pub(super) fn next_generation(&self, except: Uuid) -> Result<u64, RemoteError> {
         let highest = self
             .remote
             .catalog
             .with(self.id.key(), |it| it.all().filter(|it| it.id != except).map(|it| it.generation).max())?;
-        Ok(highest.flatten().unwrap_or(0).max((self.epoch as u64) << 32) + 1)
+        Ok(highest.flatten().unwrap_or(0).max(self.used_generation.load(Ordering::Relaxed)) + 1)
     }
 
     pub(super) fn state(&self, draft: &Draft) -> Result<Option<State>, RemoteError> {
@@ -124,6 +129,7 @@ impl<'m> Leader<'m> {
         if segment.generation > 0 && self.next_generation(segment.id)? > segment.generation {
             return Err(RemoteError::Outdated);
         }
+        self.used_generation.fetch_max(segment.generation, Ordering::Relaxed);
         let log = self.remote.store.upload(&(segment.path(&self.id) + LOG_SUFFIX));
         Ok(Upload {
             leader: self,

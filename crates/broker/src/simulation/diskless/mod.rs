@@ -135,7 +135,7 @@ impl World {
     }
 
     /// New nodes that are restored from the bucket as it is now. They are about to start.
-    fn restored_as(&self, shape: &Shape, cluster_id: &str, accept_loss: bool) -> World {
+    pub(super) fn restored_as(&self, shape: &Shape, cluster_id: &str, accept_loss: bool) -> World {
         let mut world = World::new(shape);
         world.outages.is_directed = true;
         self.bucket.objects().into_iter().for_each(|(name, bytes)| world.bucket.insert(&name, bytes));

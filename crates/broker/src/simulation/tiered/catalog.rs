@@ -6,7 +6,7 @@ use types::ErrorCode;
 use wire::{CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest};
 use wire::{create_partitions_request, create_topics_request, delete_records_request, metadata_request};
 
-use super::scenarios::{drain, put};
+use super::scenarios::{committed, drain, put};
 use super::{TIERED, configure, segment_objects, with_store};
 use crate::remote::CATALOG_TOPIC;
 use crate::simulation::clients::{admin, code, operator, produce};
@@ -161,4 +161,43 @@ fn compacted_segment_survives_an_unclean_election_of_the_catalog() {
         assert_eq!(segment_objects(world).len(), 3, "T1: {knows_copy} {restarts}");
         assert_eq!(world.values(), ["new", "only"]);
     }
+}
+
+/// The catalog loses a whole compaction before the old segments are deleted, so the new ones stay in the store.
+#[test]
+fn segment_that_the_catalog_has_lost_revives_no_key_in_a_restore() {
+    let (world, keys) = (&mut start(&[]), ["a", "b", "c", "d", "e", "f", "deleted", "g"]);
+    for key in keys {
+        put(world, key, Some("value"));
+        drain(world);
+    }
+    let catalog = world.machine(C).node().unwrap().broker().partitions.topic(CATALOG_TOPIC).unwrap();
+    let end = catalog.partition(0).unwrap().log_end();
+    drop(catalog);
+    world.kill(C);
+    world.bucket.set_faults(store::Faults::latency());
+    let old = segment_objects(world);
+    // Each segment is replaced on its own, which takes one generation each.
+    configure(world, Some(TOPIC), &[("cleanup.policy", "compact"), ("internal.segment.bytes", "100")]);
+    // The last upload waits for the catalog.
+    assert!((0..WAIT_MS / 5).any(|_| world.run_until(0, |it| segment_objects(it).len() > 2 * old.len() - 3)));
+    world.kill(B);
+    world.run_for(2_000);
+    world.invariants.forget_records(CATALOG_TOPIC, end);
+    let eager =
+        &[("internal.segment.bytes", "10000"), ("min.cleanable.dirty.ratio", "0"), ("delete.retention.ms", "1")];
+    configure(world, Some(TOPIC), eager);
+    world.restart(C);
+    world.force_elections();
+    world.restart(B);
+    for (key, value) in [("deleted", None), ("a", Some("second")), ("a", Some("third"))] {
+        put(world, key, value);
+        drain(world);
+        world.run_for(6_000);
+    }
+    let expected = committed(world);
+    assert!(expected.iter().all(|it| it.0 != "deleted"), "{expected:?}");
+    let mut restored = world.restored_as(&world.shape, "second", false);
+    restored.settle();
+    assert_eq!(committed(&mut restored), expected, "T5");
 }
