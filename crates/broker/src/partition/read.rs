@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
-use storage::{ReadResult, StorageError};
+use storage::{Gaps, ReadResult, StorageError, Verified};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadError};
@@ -114,8 +114,43 @@ impl Partition {
         isolation: storage::Isolation,
     ) -> Result<ReadResult, StorageError> {
         let read = || self.log.read(offset, max_bytes, at_least_one, isolation);
+        if self.is_damaged() && isolation != storage::Isolation::LogEnd {
+            return tasks::block_in_place(|| self.intact_prefix(offset, read()?));
+        }
         let is_old = offset < self.log.recovery_point().min(self.log.last_stable_offset());
         if is_old && (at_least_one || max_bytes > 0) { tasks::block_in_place(read) } else { read() }
+    }
+
+    /// Ends a read of a corrupt segment before the first corrupt batch. A consumer cannot check that itself, because
+    /// the CRC covers neither the base offset nor the leader epoch.
+    fn intact_prefix(&self, mut offset: Offset, mut read: ReadResult) -> Result<ReadResult, StorageError> {
+        let Some(slice) = &mut read.slice else { return Ok(read) };
+        if self
+            .corrupt_segments()
+            .range(..read.next_offset)
+            .next_back()
+            .is_none_or(|(&base, _)| self.log.segment_range(base).is_none_or(|segment| segment.end <= offset))
+        {
+            return Ok(read);
+        }
+        let reason = loop {
+            match self.log.read_verified(offset..read.next_offset, slice.length as usize, Gaps::Allowed)? {
+                Verified::Intact { records, next_offset } if records.is_empty() && next_offset < read.next_offset => {
+                    offset = next_offset;
+                }
+                Verified::Intact { records, next_offset } => {
+                    if records.is_empty() || !slice.read().is_ok_and(|bytes| bytes.starts_with(&records)) {
+                        break format!("the search for offset {offset} ends at a corrupt batch");
+                    }
+                    (slice.length, slice.bytes, read.next_offset) = (records.len() as u32, None, next_offset);
+                    return Ok(read);
+                }
+                Verified::Corrupt { reason, .. } => break reason,
+            }
+        };
+        let base = self.log.segment_range(offset).map_or(offset, |segment| segment.start);
+        let path = self.log.path().join(format!("{base:020}.log"));
+        Err(StorageError::Damaged { path, position: slice.position, reason })
     }
 
     /// Is a segment known to be corrupt?

@@ -9,7 +9,7 @@ use runtime::{Open, Random};
 use storage::{Origin, Stray, Truncation};
 use types::NodeId;
 
-use super::clients::{admin, operator, produce};
+use super::clients::{admin, operator, produce, reader};
 use super::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use super::shape::{LOG_DIR, Shape};
 use super::world::World;
@@ -111,6 +111,26 @@ pub(super) fn filled(shape: &Shape, replicas: &[NodeId]) -> (World, usize) {
     assert_eq!(segments(&world, A).len(), 4);
     let bits = bytes(&world, A).len() / 24 * 8;
     (world, bits)
+}
+
+#[test]
+fn consumer_gets_no_wrong_offset_from_a_segment_that_is_known_to_be_corrupt() {
+    // The batch in the second segment, and the bit of its base offset.
+    for (batch, bit) in [(0, 18), (2, 59), (5, 18)] {
+        let (mut world, bits) = filled(&busy_shape(), &[A]);
+        flip(&world, A, 1, batch * bits + bit);
+        world.wait_for("the scan finds nothing", WAIT_MS, |world| is_corrupt(world, A));
+        let mut client = world.client("consumer");
+        let offsets = world.complete(async move {
+            let (mut offsets, mut next, place) = (Vec::new(), 0, (TOPIC.to_owned(), 0));
+            while let Some(page) = reader::fetch(&mut client, &place, next, false).await.filter(|it| it.next > next) {
+                offsets.extend(page.found.iter().map(|it| it.offset as usize));
+                next = page.next;
+            }
+            offsets
+        });
+        assert_eq!(offsets, Vec::from_iter(0..6 + batch));
+    }
 }
 
 #[test]
