@@ -1,5 +1,6 @@
 //! A log's line in `vltava-run`. It lists the segments and points into the last one that has records, so a start
 //! notices if a segment or the whole partition was removed. This costs two small writes for each segment.
+//! The log's next fsync includes them.
 
 use std::sync::atomic::Ordering;
 
@@ -23,6 +24,9 @@ impl Log {
             self.recorded_end.store(end, Ordering::Relaxed);
             self.recorded_segments.store(segments, Ordering::Relaxed);
             self.home.health().run.append(|| self.end_line());
+            if self.state.peek(|state| state.segments.len() > 1) {
+                self.home.has_unsynced_line.store(true, Ordering::Release);
+            }
         }
     }
 

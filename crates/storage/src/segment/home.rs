@@ -26,6 +26,8 @@ pub(crate) struct Home {
     pub(crate) disk: Disk,
     /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
     pub(crate) first_recorded: AtomicI64,
+    /// `vltava-run` lists closed segments in a line that a power failure could still undo.
+    pub(crate) has_unsynced_line: AtomicBool,
     place: RwLock<Place>,
     /// Held while names are synced: who finds none left to sync must know that the sync that took them is over.
     names_turn: Mutex<()>,
@@ -52,6 +54,7 @@ impl Home {
             disk,
             partition,
             first_recorded: AtomicI64::new(i64::MAX),
+            has_unsynced_line: AtomicBool::new(false),
             place: RwLock::new(Place { path, health }),
             names_turn: Mutex::new(()),
             // An earlier process may have made what it did not live to sync.
@@ -297,7 +300,12 @@ impl Home {
             if !matches!(error, StorageError::Deleted { .. }) {
                 self.health().fail(error);
             }
-        })
+        })?;
+        // Without that line, a log that has lost its first segment looks as if retention had deleted it.
+        if self.has_unsynced_line.swap(false, Ordering::AcqRel) {
+            self.health().run.sync();
+        }
+        Ok(())
     }
 
     fn sync_new_names(&self) -> Result<(), StorageError> {

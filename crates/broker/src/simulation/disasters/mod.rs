@@ -305,3 +305,9 @@ fn incomplete_log_is_not_given_up_for_a_dead_leader() {
 fn partition_without_an_intact_replica_is_reported() {
     run_all([5_003].into_iter());
 }
+
+/// A power cut hits a replica whose log has just rolled, and its first segment is removed.
+#[test]
+fn removed_first_segment_is_noticed_after_a_power_cut() {
+    run_all([1_798_510_305_507].into_iter());
+}
