@@ -89,7 +89,7 @@ impl SinkTask for SqlSinkTask {
             let has_moves = current.first().is_some_and(moves::is_move);
             let runs = statement::runs(current, &self.settings);
             let unmatched = session.write(&runs, self.settings.dialect, &mut rejected).await?;
-            if has_moves {
+            if has_moves || self.settings.action != Action::Insert || self.settings.deletes == Deletes::Apply {
                 // The rows are locked now, so this also stops a task that has lost its partitions.
                 self.context.host.commit(moves.offsets(&records, start)).await?;
             }

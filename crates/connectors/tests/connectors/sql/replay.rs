@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use connect_api::testing::TestHost;
 use connect_api::{
-    CommittedOffset, Config, ConnectorContext, Error, Header, Result, SinkOffsets, SinkRecord, SourceOffset,
+    CommittedOffset, Config, ConnectorContext, Error, Header, Result, SinkOffsets, SinkRecord, SinkTask, SourceOffset,
     SourcePartition, TaskContext, TaskHost, TopicPartition, async_trait,
 };
 
@@ -15,10 +15,12 @@ use super::Database;
 use super::sink::UPSERT;
 use crate::sinks::{self, plain, record};
 
-/// A worker that loses a third of the offset commits.
+/// A worker that loses a third of the offset commits, or all if it is fenced.
+#[derive(Default)]
 struct Unreliable {
     inner: Arc<TestHost>,
     seed: AtomicU64,
+    is_fenced: bool,
 }
 
 impl Unreliable {
@@ -45,7 +47,11 @@ impl TaskHost for Unreliable {
     }
 
     async fn commit(&self, offsets: SinkOffsets) -> Result<()> {
-        if self.below(3) == 0 { Err(Error::retriable("lost")) } else { self.inner.commit(offsets).await }
+        if self.is_fenced || self.below(3) == 0 {
+            Err(Error::retriable("lost"))
+        } else {
+            self.inner.commit(offsets).await
+        }
     }
 
     fn set_detail(&self, _: &str, _: serde_json::Value) {}
@@ -82,16 +88,34 @@ fn history(host: &Unreliable) -> (Vec<SinkRecord>, Vec<String>) {
     (records, rows.iter().map(|(id, step)| format!("{id}|v{step}")).collect())
 }
 
+async fn start_task(host: &Arc<Unreliable>, url: &str) -> Box<dyn SinkTask> {
+    let (connector, pairs) = (crate::connector("sql-sink"), UPSERT.into_iter().chain([("connection.url", url)]));
+    let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let config = Config::parse(&connector.description().keys, &properties).unwrap();
+    let context = TaskContext::new(ConnectorContext::new("c", config, host.inner.clone()), 0, host.clone());
+    sinks::sink(connector.start(context).await.unwrap())
+}
+
+#[tokio::test]
+async fn former_owner_does_not_replace_or_delete_a_newer_row() {
+    let host = Arc::new(Unreliable { is_fenced: true, ..Unreliable::default() });
+    for mut database in Database::each().await {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY, big TEXT); INSERT INTO t VALUES (1, 'new')").await;
+        for value in [r#"{"big":"old"}"#, "null"] {
+            let batch = [record("t", 0, plain(r#"{"id":1}"#), plain(value))];
+            let outcome = start_task(&host, &database.url()).await.put(&batch).await;
+            assert_eq!(database.rows("SELECT * FROM t").await, ["1|new"]);
+            assert_eq!(outcome.unwrap_err().message, "lost");
+        }
+    }
+}
+
 async fn check(database: &mut Database, seed: u64) {
     database.execute("DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, big TEXT)").await;
-    let host = Arc::new(Unreliable { inner: Arc::default(), seed: (seed << 32).into() });
-    let ((mut records, expected), connector, url) = (history(&host), crate::connector("sql-sink"), database.url());
-    let pairs = UPSERT.into_iter().chain([("connection.url", &*url)]);
-    let properties = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let host = Arc::new(Unreliable { seed: (seed << 32).into(), ..Unreliable::default() });
+    let (mut records, expected) = history(&host);
     'restart: loop {
-        let config = Config::parse(&connector.description().keys, &properties).unwrap();
-        let context = TaskContext::new(ConnectorContext::new("c", config, host.inner.clone()), 0, host.clone());
-        let mut task = sinks::sink(connector.start(context).await.unwrap());
+        let mut task = start_task(&host, &database.url()).await;
         records.retain(|record| !host.is_committed(record));
         for batch in records.chunks(1 + host.below(40)) {
             while let Err(error) = task.put(batch).await {
