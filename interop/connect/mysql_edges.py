@@ -79,7 +79,8 @@ def odd_tables(it: Pipeline) -> None:
         "incremental.snapshot.chunk.size": 1, "event.converting.failure.handling.mode": "warn",
         "value.converter": "org.apache.kafka.connect.json.JsonConverter", "tombstones.on.delete": False,
         "transforms": "one", "transforms.one.type": "org.apache.kafka.connect.transforms.RegexRouter",
-        "transforms.one.regex": r"(.*\.t)\d+", "transforms.one.replacement": "$1", "column.propagate.source.type": ".*"})
+        "transforms.one.regex": r"(.*\.t)\d+", "transforms.one.replacement": "$1",
+        "column.propagate.source.type": ".*"})
     it.sql("".join(fill(table, values) for table, (_, values) in tables.items()))
     it.catch_up()
     it.snapshot(r".*\.t\d+", "--wait", "--surrogate-key", "id").check_returncode()
