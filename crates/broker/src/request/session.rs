@@ -11,6 +11,7 @@ use net::ConnectionInfo;
 use parking_lot::Mutex;
 use security::DecisionCache;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use wire::describe_activity_response::Client;
 
 use super::peer::PeerState;
@@ -44,6 +45,7 @@ pub(crate) struct Session {
     /// Requests that have arrived, so that a held answer can give way to those behind it.
     arrivals: AtomicU64,
     arrived: Notify,
+    fetches_released: Notify,
     /// For how many reasons a request has not begun yet, and so none behind it may.
     postponed: AtomicU8,
     /// The last response was throttled for produced bytes or request time.
@@ -86,6 +88,7 @@ impl Session {
             readers: Precedence::default(),
             arrivals: AtomicU64::new(0),
             arrived: Notify::new(),
+            fetches_released: Notify::new(),
             postponed: AtomicU8::new(0),
             was_throttled: AtomicBool::new(false),
             may_hang: AtomicBool::new(false),
@@ -200,6 +203,16 @@ impl Session {
         if self.arrivals() <= seen {
             arrived.await;
         }
+    }
+
+    /// Ends the wait of the consumer fetches that this connection has started so far.
+    pub(crate) fn release_fetches(&self) {
+        self.fetches_released.notify_waiters();
+    }
+
+    /// Completes at the first [`Session::release_fetches`] after this call, even if it is polled only later.
+    pub(crate) fn fetches_released(&self) -> Notified<'_> {
+        self.fetches_released.notified()
     }
 
     /// A request has queued records on these partitions. It must wait for [`Session::settled`] before it looks at the result.

@@ -26,6 +26,10 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 const RECENT: Duration = Duration::from_millis(1_300);
 
 pub(crate) async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    // librdkafka retries a failed OffsetCommit after `retry.backoff.ms`. If it learns the coordinator only after that,
+    // it fails the queued commit while it connects, discards the coordinator and starts again. Behind a parked fetch,
+    // every lookup would be that late. Other requests release no fetch, so an idle consumer cannot spin.
+    context.session.release_fetches();
     context.node.lost_brokers.await_failover().await;
     if request.key_type == TRANSACTION && context.session.is_librdkafka() {
         outlast_lookup_interval(&context).await;

@@ -3,6 +3,7 @@
 //! Behaviour: the answer leaves when `min_bytes` are there, when a partition has an error or more than fits, or when `max_wait_ms` are over, five
 //! minutes at the most. A batch is never cut: the first one found is sent even when it is larger than asked for, and one that
 //! begins before the wanted offset is sent whole. Record data goes from the file to the socket; only small pieces are copied.
+//! A FindCoordinator request behind a parked fetch ends its wait (`groups/find_coordinator.rs`).
 //! What exceeds the client's quota is withheld: the answer is empty, and the client pauses.
 //! Version notes: 7+ sessions (KIP-227); 9+ leader epochs are checked; 12+ divergence is told; 13+ topics by id.
 //! Authorization: Read on each topic; ClusterAction on the cluster for replicas.
@@ -126,6 +127,7 @@ async fn read_or_wait(
 ) -> Option<Fetched> {
     let (node, mut is_expired, mut parked) = (&reader.context.node, max_wait.is_zero(), None);
     let (alarm, deadline) = (reader.context.session.alarm(), tasks::now() + max_wait);
+    let mut released = std::pin::pin!(reader.context.session.fetches_released());
     let next_read = consumer.lock().partitions.next_read.take();
     if let Some(moment) = next_read.filter(|&moment| min_bytes > 0 && moment > tasks::now()) {
         tasks::sleep_until(moment.min(deadline)).await;
@@ -157,6 +159,7 @@ async fn read_or_wait(
                 node.metrics.fetches.expire();
                 is_expired = true;
             }
+            () = &mut released => is_expired = true,
             () = waiter.changed() => {}
         }
     }

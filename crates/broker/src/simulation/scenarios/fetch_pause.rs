@@ -1,4 +1,5 @@
-//! A consumer that names many partitions in each fetch is paused only while several of them receive records.
+//! How long a consumer's fetch waits. One that names many partitions is paused only while several of them receive
+//! records, and a parked one gives way to FindCoordinator.
 
 use super::*;
 use crate::tasks;
@@ -37,4 +38,30 @@ fn run(max_pause_ms: &'static str, active: i32) -> Duration {
 fn only_a_consumer_with_several_active_partitions_is_paused() {
     assert_eq!(run("10", 1), run("0", 1));
     assert!(run("10", 2) > run("0", 2));
+}
+
+#[test]
+fn only_find_coordinator_releases_a_parked_fetch() {
+    const MAX_WAIT: Duration = Duration::from_secs(3);
+    let mut world = cluster(&shape(1), &[A], &[]);
+    let network = world.network.clone();
+    let waits = world.complete(async move {
+        let idle = FetchRequest { min_bytes: 1, max_wait_ms: 3_000, ..fetch_state::fetch(0, -1, &[(0, 0)].into()) };
+        let lookup = wire::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+        let mut connection = Connection::open(&network, A, "client", Random::seeded(0)).unwrap();
+
+        let began = tasks::now();
+        let numbers = [connection.send(12, &idle), connection.send(4, &lookup)];
+        assert_eq!(connection.receive::<FetchRequest>(numbers[0], 12).await.unwrap().error_code, 0);
+        connection.receive::<wire::FindCoordinatorRequest>(numbers[1], 4).await.unwrap();
+        let before_lookup = tasks::now() - began;
+
+        let began = tasks::now();
+        let number = connection.send(12, &idle);
+        connection.send(12, &idle);
+        connection.send(0, &wire::ApiVersionsRequest::default());
+        connection.receive::<FetchRequest>(number, 12).await.unwrap();
+        [before_lookup, tasks::now() - began]
+    });
+    assert!(waits[0] < MAX_WAIT / 3 && waits[1] >= MAX_WAIT, "{waits:?}");
 }
