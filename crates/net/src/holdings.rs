@@ -105,6 +105,12 @@ impl Holdings {
         self.0.evictions.load(Ordering::Relaxed)
     }
 
+    /// Closes all connections except those from other nodes of the cluster.
+    pub fn close_clients(&self) {
+        let holders = self.0.holders.lock();
+        holders.values().filter(|it| !it.is_peer.load(Ordering::Relaxed)).for_each(|it| it.cut.cancel());
+    }
+
     /// How many connections there are, without those that were told to leave.
     pub(crate) fn count(&self) -> usize {
         self.0.holders.lock().len()

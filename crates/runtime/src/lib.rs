@@ -24,7 +24,7 @@ pub use budget::{Budget, Permit};
 pub use buffered::BufferedReads;
 pub use clock::Clock;
 pub use descriptors::Descriptors;
-pub use disk::{Disk, Entry, Fault, File, FileStamp, Lock, Open, SimulatedDisk, Space};
+pub use disk::{Call, Calls, DeviceWork, Disk, Entry, Fault, File, FileStamp, Lock, Open, SimulatedDisk, Space};
 pub use host::{Usage, host_name, machine_memory_bytes, open_file_limit, raise_open_file_limit, resident_bytes};
 pub use names::{HostName, look_up};
 pub use port::Port;

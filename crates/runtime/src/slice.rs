@@ -69,6 +69,7 @@ impl FileSlice {
         buffer.resize(HALF_A_PAGE, 0);
         #[cfg(target_os = "linux")]
         if let Some(file) = self.file.os_file() {
+            let _call = self.file.enter(crate::Call::Brief);
             // Into memory that nobody has cleared first. What is missing then, and why, shows below.
             let _ = rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position);
         }

@@ -101,6 +101,7 @@ pub fn try_send_slice(stream: &TcpStream, slice: &FileSlice, done: u32) -> io::R
     #[cfg(target_os = "linux")]
     if let Some(file) = slice.file.os_file() {
         use rustix::io::Errno;
+        let _call = slice.file.enter(crate::Call::Brief);
         let sent = stream.try_io(tokio::io::Interest::WRITABLE, || {
             let mut offset = position;
             match rustix::fs::sendfile(stream, file, Some(&mut offset), count) {

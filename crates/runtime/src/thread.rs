@@ -13,6 +13,7 @@ where
 /// Gives the calling thread the lowest CPU priority (nice 19) for the rest of its life. Threads that it starts inherit
 /// that. It does nothing outside Linux, where the priority belongs to the whole process.
 pub fn lower_thread_priority() -> io::Result<()> {
+    crate::disk::note_low_priority();
     if cfg!(target_os = "linux") {
         rustix::process::setpriority_process(None, 19)?;
     }

@@ -10,6 +10,7 @@ mod api_key;
 pub mod codec;
 mod encoded;
 mod error;
+pub mod fitness;
 pub mod frame;
 mod message;
 pub mod mirrors;

@@ -1,5 +1,6 @@
 //! Files and directories: the operating system's, a disk in memory, or one that simulates power cuts and failures.
 
+mod calls;
 mod identity;
 mod lock;
 mod memory;
@@ -7,20 +8,23 @@ mod os;
 mod simulated;
 
 use std::io::{self, IoSlice};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use calls::InFlight;
 use memory::{MemoryDisk, MemoryFile};
 use os::OsFile;
 use simulated::SimulatedFile;
 
 use crate::Descriptors;
 
+pub(crate) use calls::note_low_priority;
+pub use calls::{Call, Calls, DeviceWork};
 pub use simulated::{Fault, SimulatedDisk};
 
 /// A file system. Cheap to clone; clones see the same files.
 #[derive(Clone, Debug)]
-pub struct Disk(Kind);
+pub struct Disk(Kind, /* the watched directories */ Option<Arc<[Arc<Calls>]>>);
 
 #[derive(Clone, Debug)]
 enum Kind {
@@ -97,12 +101,28 @@ enum FileKind {
 impl Disk {
     /// The operating system's files.
     pub fn os() -> Disk {
-        Disk(Kind::Os)
+        Disk(Kind::Os, None)
     }
 
     /// A new, empty disk in memory.
     pub fn memory() -> Disk {
-        Disk(Kind::Memory(Arc::default()))
+        Disk(Kind::Memory(Arc::default()), None)
+    }
+
+    /// The same files, with the calls below each of these directories counted. A disk in memory counts nothing.
+    pub fn watching(&self, directories: &[PathBuf]) -> Disk {
+        let watched = || directories.iter().map(|it| Arc::new(Calls::new(it))).collect();
+        Disk(self.0.clone(), (!self.is_memory()).then(watched))
+    }
+
+    /// The calls of the innermost watched directory that contains this path.
+    pub fn calls(&self, path: &Path) -> Option<&Arc<Calls>> {
+        let containing = self.1.as_ref()?.iter().filter(|it| path.starts_with(it.root()));
+        containing.max_by_key(|it| it.root().as_os_str().len())
+    }
+
+    fn enter(&self, path: &Path, call: Call) -> Option<InFlight<'_>> {
+        self.calls(path).map(|calls| calls.enter(call))
     }
 
     /// Is this a disk in memory?
@@ -125,8 +145,9 @@ impl Disk {
 
     /// Opens a file.
     pub fn open(&self, path: &Path, how: Open) -> io::Result<File> {
+        let _call = self.enter(path, Call::Brief);
         Ok(File(match &self.0 {
-            Kind::Os => FileKind::Os(Arc::new(OsFile::open(path, how)?)),
+            Kind::Os => FileKind::Os(Arc::new(OsFile::open(path, how, self.calls(path).cloned())?)),
             Kind::Memory(disk) => FileKind::Memory(disk.open(path, how)?),
             Kind::Simulated(disk) => FileKind::Simulated(Arc::new(disk.open(path, how)?)),
         }))
@@ -134,6 +155,7 @@ impl Disk {
 
     /// The whole content of a file.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let _call = self.enter(path, Call::Brief);
         match &self.0 {
             Kind::Os => std::fs::read(path),
             Kind::Memory(disk) => disk.read(path),
@@ -169,6 +191,7 @@ impl Disk {
     /// Replaces a file in one step and durably: after a crash it is either the old one or the new one, and after the
     /// return it is the new one (temporary file, sync, rename, sync of the directory).
     pub fn write_durably(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => os::replace(path, content, true),
             Kind::Memory(disk) => disk.write(path, content),
@@ -178,6 +201,7 @@ impl Disk {
 
     /// Replaces a file in one step, without waiting for the disk.
     pub fn write_replacing(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => os::replace(path, content, false),
             Kind::Memory(disk) => disk.write(path, content),
@@ -187,6 +211,7 @@ impl Disk {
 
     /// Makes a directory and those above it.
     pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => std::fs::create_dir_all(path),
             Kind::Memory(disk) => disk.create_dir_all(path),
@@ -208,6 +233,7 @@ impl Disk {
 
     /// Like [`Disk::list`], with the stamp of each file.
     pub fn list_with_stamps(&self, path: &Path) -> io::Result<Vec<(Entry, FileStamp)>> {
+        let _call = self.enter(path, Call::Lengthy);
         let mut entries = match &self.0 {
             Kind::Os => os::list(path)?,
             Kind::Memory(disk) => disk.list(path)?,
@@ -219,6 +245,7 @@ impl Disk {
 
     /// Renames a file or directory, replacing a file that has the new name.
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _call = self.enter(from, Call::Lengthy);
         match &self.0 {
             Kind::Os => std::fs::rename(from, to),
             Kind::Memory(disk) => disk.rename(from, to),
@@ -228,6 +255,7 @@ impl Disk {
 
     /// Removes a file.
     pub fn remove_file(&self, path: &Path) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => std::fs::remove_file(path),
             Kind::Memory(disk) => disk.remove_file(path),
@@ -237,6 +265,7 @@ impl Disk {
 
     /// Removes a directory and what is in it.
     pub fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => std::fs::remove_dir_all(path),
             Kind::Memory(disk) => disk.remove_dir_all(path),
@@ -246,6 +275,7 @@ impl Disk {
 
     /// Makes renames, new and removed names in a directory durable.
     pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let _call = self.enter(path, Call::Lengthy);
         match &self.0 {
             Kind::Os => os::sync_dir(path),
             Kind::Memory(_) => Ok(()),
@@ -264,6 +294,7 @@ impl Disk {
 
     /// Room on the file system that holds `path`.
     pub fn free_space(&self, path: &Path) -> io::Result<Space> {
+        let _call = self.enter(path, Call::Brief);
         match &self.0 {
             Kind::Os => os::free_space(path),
             Kind::Memory(_) => Ok(Space { total: 1 << 40, available: 1 << 40 }),
@@ -290,6 +321,15 @@ fn hand_off(work: &mut dyn FnMut()) {
 }
 
 impl File {
+    /// Counts a call, if the file is in a watched directory.
+    #[inline]
+    pub(crate) fn enter(&self, call: Call) -> Option<InFlight<'_>> {
+        match &self.0 {
+            FileKind::Os(file) => file.calls().map(|calls| calls.enter(call)),
+            FileKind::Memory(_) | FileKind::Simulated(_) => None,
+        }
+    }
+
     /// Like [`File::read_at`], but bytes that are not in the page cache are read in [`Disk::block_in_place`].
     pub fn read_cooperatively_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         match self.read_cached_at(buffer, offset) {
@@ -318,6 +358,7 @@ impl File {
 
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let _call = self.enter(Call::Brief);
         match &self.0 {
             FileKind::Os(file) => file.read_at(buffer, offset),
             FileKind::Memory(file) => Ok(file.read_at(buffer, offset)),
@@ -333,6 +374,7 @@ impl File {
     /// Writes all pieces one behind the other from `offset`, in one system call where the system lets it. After an error
     /// any part of them may be in the file.
     pub fn write_all_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        let _call = self.enter(Call::Brief);
         match &self.0 {
             FileKind::Os(file) => file.write_all_at(pieces, offset),
             FileKind::Memory(file) => {
@@ -345,6 +387,7 @@ impl File {
 
     /// Makes what was written durable, its length included.
     pub fn sync_data(&self) -> io::Result<()> {
+        let _call = self.enter(Call::Lengthy);
         match &self.0 {
             FileKind::Os(file) => file.sync_data(),
             FileKind::Memory(_) => Ok(()),
@@ -354,6 +397,7 @@ impl File {
 
     /// Cuts the file to `length`, or fills it up with zeros.
     pub fn set_len(&self, length: u64) -> io::Result<()> {
+        let _call = self.enter(Call::Lengthy);
         match &self.0 {
             FileKind::Os(file) => file.set_len(length),
             FileKind::Memory(file) => {
@@ -367,6 +411,7 @@ impl File {
     /// Puts blocks aside for these bytes, so that writing them costs less. The length does not change; [`File::set_len`] gives back
     /// what lies behind it. A hint: a system that cannot do so refuses.
     pub fn reserve(&self, offset: u64, length: u64) -> io::Result<()> {
+        let _call = self.enter(Call::Lengthy);
         match &self.0 {
             FileKind::Os(file) => file.reserve(offset, length),
             FileKind::Memory(_) | FileKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
@@ -383,6 +428,7 @@ impl File {
 
     /// Makes the file this long, with blocks behind all of it: removing it makes room for as much.
     pub fn allocate(&self, length: u64) -> io::Result<()> {
+        let _call = self.enter(Call::Lengthy);
         match &self.0 {
             FileKind::Os(file) => file.allocate(length),
             // A disk in memory is never full.
@@ -426,7 +472,6 @@ impl File {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::PathBuf;
 
     /// What must hold on every disk.
     fn behaves(disk: &Disk, root: PathBuf) {

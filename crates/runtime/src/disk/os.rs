@@ -4,9 +4,10 @@ use std::fs::{DirEntry, File, Metadata, OpenOptions};
 use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use super::{Entry, FileStamp, Open, Space};
+use super::{Calls, Entry, FileStamp, Open, Space};
 
 /// At most this many pieces go into one vectored write: Linux refuses more (IOV_MAX).
 const MAX_PIECES: usize = 1024;
@@ -16,10 +17,10 @@ const GATHERED: usize = 2048;
 const FILL_AT_ONCE: u64 = 1024 * 1024;
 
 #[derive(Debug)]
-pub(super) struct OsFile(File);
+pub(super) struct OsFile(File, Option<Arc<Calls>>);
 
 impl OsFile {
-    pub(super) fn open(path: &Path, how: Open) -> io::Result<OsFile> {
+    pub(super) fn open(path: &Path, how: Open, calls: Option<Arc<Calls>>) -> io::Result<OsFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(how != Open::Read);
         match how {
@@ -31,7 +32,11 @@ impl OsFile {
                 options.create_new(true);
             }
         }
-        Ok(OsFile(options.open(path)?))
+        Ok(OsFile(options.open(path)?, calls))
+    }
+
+    pub(super) fn calls(&self) -> Option<&Calls> {
+        self.1.as_deref()
     }
 
     #[cfg(target_os = "linux")]
@@ -263,7 +268,7 @@ mod tests {
     fn a_sparse_file_is_filled_with_blocks_that_all_differ() {
         let (folder, length) = (tempfile::tempdir().unwrap(), 2 * FILL_AT_ONCE + 3);
         let path = folder.path().join("reserve");
-        let file = OsFile::open(&path, Open::Create).unwrap();
+        let file = OsFile::open(&path, Open::Create, None).unwrap();
         file.0.set_len(length).unwrap();
         assert!(!file.is_allocated().unwrap());
         file.fill(length).unwrap();

@@ -56,6 +56,13 @@ impl LogDirectory {
         self.health.room()
     }
 
+    /// A call to the disk is late, so the next writes must not block a worker thread.
+    pub fn expect_slow_writes(&self) {
+        // One slow write alone does not count.
+        self.health.note_write(true);
+        self.health.note_write(true);
+    }
+
     /// Is there a reserve to give up?
     pub fn has_reserve(&self) -> bool {
         self.health.has_reserve()

@@ -130,7 +130,7 @@ impl SimulatedDisk {
 
     /// The file system on it.
     pub fn disk(&self) -> Disk {
-        Disk(Kind::Simulated(self.clone()))
+        Disk(Kind::Simulated(self.clone()), None)
     }
 
     /// Changing operations so far: create, write, sync, rename, cut, remove.

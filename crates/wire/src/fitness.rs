@@ -1,0 +1,212 @@
+//! What keeps a node from doing its work. Nodes exchange this in a tagged field of ApiVersions, and tools read it in
+//! the same field of DescribeActivity. Apache Kafka and earlier builds skip the field.
+
+use std::collections::BTreeMap;
+
+use types::{NodeId, Str, Uuid};
+
+use crate::{FitnessData, Message, Reader, UnknownTags, fitness_data};
+
+/// The number of the tagged field.
+pub const FITNESS_TAG: u32 = 10_011;
+/// The problems of one node that are kept.
+pub const MAX_PROBLEMS: usize = 64;
+/// The nodes and problems of one message together.
+const MAX_ELEMENTS: usize = 100_000;
+const MAX_PATH_BYTES: usize = 4_096;
+
+/// Why a node is unfit. The numbers are sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// A read, a write or an fsync does not return.
+    HungDisk = 0,
+    /// A log directory rejects producers for lack of space.
+    FullDisk = 1,
+    /// Committed metadata is not applied.
+    StaleMetadata = 2,
+    /// Writes to the object store fail or hang.
+    DeniedStore = 3,
+}
+
+impl Cause {
+    /// All causes, in the order of their numbers.
+    pub const ALL: [Cause; 4] = [Cause::HungDisk, Cause::FullDisk, Cause::StaleMetadata, Cause::DeniedStore];
+
+    /// The stable name, for checks and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::HungDisk => "hung-disk",
+            Cause::FullDisk => "full-disk",
+            Cause::StaleMetadata => "stale-metadata",
+            Cause::DeniedStore => "denied-store",
+        }
+    }
+
+    /// What is wrong.
+    pub fn text(self) -> &'static str {
+        match self {
+            Cause::HungDisk => "a disk hangs",
+            Cause::FullDisk => "a disk is full",
+            Cause::StaleMetadata => "the node's metadata is stale",
+            Cause::DeniedStore => "the node cannot write to the object store",
+        }
+    }
+
+    /// What an operator does about it.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Cause::HungDisk => "check the volume and the kernel log, and replace the disk if it does not recover",
+            Cause::FullDisk => "free disk space, enlarge the disk, or lower retention.bytes or retention.ms",
+            Cause::StaleMetadata => {
+                "check the node's log, its metadata disk and its connection to the controllers, or restart it"
+            }
+            Cause::DeniedStore => {
+                "run `vltava store check` with the node's file, and correct its credentials or its network"
+            }
+        }
+    }
+
+    /// Does it stop all of the node's replicas? One hung disk does, because fetchers and metadata updates are shared.
+    pub fn stops_node(self) -> bool {
+        matches!(self, Cause::HungDisk | Cause::StaleMetadata)
+    }
+}
+
+/// How far a problem has come. The numbers are sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// It may still pass. The other nodes test themselves for the same cause.
+    Suspected = 0,
+    /// The node gives up the work that a fitter one can take.
+    Confirmed = 1,
+    /// The cause has ended, and the node gets no work back yet.
+    Recovering = 2,
+}
+
+/// One problem of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// Why the node is unfit.
+    pub cause: Cause,
+    /// How far it has come.
+    pub stage: Stage,
+    /// The id of the affected directory; zero if that has all replicas, or if the cause is no disk.
+    pub directory: Uuid,
+    /// The path of the affected directory; empty if the cause is no disk.
+    pub path: Str,
+}
+
+impl Problem {
+    /// Is it more than a suspicion?
+    pub fn is_established(&self) -> bool {
+        self.stage != Stage::Suspected
+    }
+
+    /// The cause with its directory, without the remedy.
+    pub fn describe(&self) -> String {
+        let path = if self.path.is_empty() { String::new() } else { format!(" ({})", self.path) };
+        let stage = if self.stage == Stage::Recovering { ", which has just ended" } else { "" };
+        format!("{}{path}{stage}", self.cause.text())
+    }
+}
+
+/// What one node reports about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The epoch of its broker, or -1.
+    pub broker_epoch: i64,
+    /// Its problems.
+    pub problems: Vec<Problem>,
+    /// The causes of other nodes' problems for which it has tested itself with success.
+    pub passed: Vec<Cause>,
+}
+
+impl Report {
+    /// The problems that are more than a suspicion.
+    pub fn established(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().filter(|it| it.is_established())
+    }
+
+    /// Has it a problem with this cause, at any stage?
+    pub fn has(&self, cause: Cause) -> bool {
+        self.problems.iter().any(|it| it.cause == cause)
+    }
+}
+
+/// The reports of several nodes.
+pub type Reports = BTreeMap<NodeId, Report>;
+
+impl FitnessData {
+    /// A message with these reports.
+    pub fn of<'r>(reports: impl IntoIterator<Item = (&'r NodeId, &'r Report)>) -> FitnessData {
+        let problem = |it: &Problem| fitness_data::Problem {
+            cause: it.cause as i8,
+            stage: it.stage as i8,
+            directory: it.directory,
+            path: it.path.clone(),
+            ..Default::default()
+        };
+        let nodes = reports.into_iter().map(|(&node_id, report)| fitness_data::Node {
+            node_id,
+            broker_epoch: report.broker_epoch,
+            passed: report.passed.iter().fold(0, |bits, &cause| bits | (1 << cause as i32)),
+            problems: report.problems.iter().map(problem).collect(),
+            ..Default::default()
+        });
+        FitnessData { nodes: nodes.collect(), ..FitnessData::default() }
+    }
+
+    /// The reports in the message, without the problems that only a later version knows.
+    pub fn reports(&self) -> Reports {
+        let problem = |it: &fitness_data::Problem| {
+            let cause = Cause::ALL.into_iter().find(|&cause| cause as i8 == it.cause)?;
+            let stages = [Stage::Suspected, Stage::Confirmed, Stage::Recovering];
+            let stage = stages.into_iter().find(|&stage| stage as i8 == it.stage)?;
+            // A copy, so that a stored report does not keep the buffer of its request.
+            let path = Str::from(if it.path.len() <= MAX_PATH_BYTES { it.path.to_string() } else { String::new() });
+            Some(Problem { cause, stage, directory: it.directory, path })
+        };
+        let reports = self.nodes.iter().map(|node| {
+            let passed = Cause::ALL.into_iter().filter(|&cause| node.passed & (1 << cause as i32) != 0).collect();
+            let problems = node.problems.iter().filter_map(problem).take(MAX_PROBLEMS).collect();
+            (node.node_id, Report { broker_epoch: node.broker_epoch, problems, passed })
+        });
+        reports.collect()
+    }
+
+    /// Does a request or a response have the field?
+    pub fn is_in(tags: &UnknownTags) -> bool {
+        tags.as_slice().iter().any(|(tag, _)| *tag == FITNESS_TAG)
+    }
+
+    /// `None` if the field is absent or invalid.
+    pub fn from_tags(tags: &UnknownTags) -> Option<FitnessData> {
+        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == FITNESS_TAG)?;
+        let mut reader = Reader::new(bytes.clone());
+        reader.limit_elements(MAX_ELEMENTS);
+        FitnessData::decode(&mut reader, 0).ok()
+    }
+
+    /// Adds the field.
+    pub fn add_to(&self, tags: &mut UnknownTags) {
+        tags.push(FITNESS_TAG, self.to_bytes(0).unwrap_or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_round_trip_and_unknown_causes_are_skipped() {
+        let problem =
+            Problem { cause: Cause::FullDisk, stage: Stage::Recovering, directory: Uuid::ZERO, path: "/a".into() };
+        let report = Report { broker_epoch: 7, problems: vec![problem], passed: vec![Cause::DeniedStore] };
+        let reports = Reports::from([(3, report)]);
+        let mut data = FitnessData::of(&reports);
+        data.nodes[0].problems.push(fitness_data::Problem { cause: 100, ..Default::default() });
+        let mut tags = UnknownTags::default();
+        data.add_to(&mut tags);
+        assert_eq!(FitnessData::from_tags(&tags).unwrap().reports(), reports);
+    }
+}
