@@ -47,6 +47,7 @@ const INNER_SHARES: &[Share] = &[
     ("vltava.max.producers.per.partition", 1, 512),
     // Of the program's ten parts.
     ("vltava.mirror.memory.bytes", 2, 1),
+    ("vltava.replica.fetch.memory.bytes", 3, 1),
     ("log.cleaner.io.buffer.size", 1, 1),
 ];
 

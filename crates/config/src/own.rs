@@ -102,10 +102,12 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
          bytes."
     "vltava.max.producers.per.partition" Int = Is("100000"), AtLeast(1), Medium, ReadOnly, Yes;
         "The maximum number of idempotent producers tracked per partition."
+    "vltava.replica.fetch.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;
+        "The memory limit for the responses that this broker's replica fetchers hold, in bytes."
     "vltava.producer.memory.bytes" Long = Is("4294967296"), AtLeast(1048576), Medium, ReadOnly, Yes;
-        "The memory limit for the idempotent producer state of all partitions, in bytes. Above three quarters of it, \
-         producers that have been idle for an hour are expired. At the limit, new producers are rejected with a \
-         retriable error."
+        "The memory limit for the idempotent producer state of all partitions, in bytes. A topic may use two thirds of \
+         what the other topics leave. Above three quarters of that, its producers expire after an idle hour. At its \
+         limit, its new producers are rejected with a retriable error."
     "vltava.index.memory.bytes" Long = Is("8589934592"), AtLeast(1048576), Medium, ReadOnly, Yes;
         "The memory limit for the indexes of active segments, in bytes. Above it, the largest indexes are \
          moved to their files."
