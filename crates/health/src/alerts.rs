@@ -13,11 +13,11 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
     responses.iter().flat_map(|(id, response)| response.iter().flat_map(|it| findings(*id, it))).collect()
 }
 
-/// Makes a request include the alerts.
+/// Makes a request include the alerts, and the [unfit nodes](crate::fitness::unfit).
 pub fn request(mut request: DescribeActivityRequest) -> DescribeActivityRequest {
     request.include_status = true;
     request.unknown_tags.push(LOG_ALERTS_TAG, Default::default());
-    request
+    crate::fitness::request(request)
 }
 
 /// The findings in a broker's response to a [`request`].
@@ -50,11 +50,16 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
             "truncated-unconfirmed",
             format!("broker {id} truncated records that may have been committed"),
         )
-        .cause(
-            "they followed a corrupt batch at the start, or a leader did not have them; a clean election drops none \
-             that was acknowledged with acks=all",
-        )
+        .cause("they followed a torn or corrupt batch at the start, or an earlier version kept them after an election")
         .remedy(recover),
+        "truncated-after-outage" => {
+            Finding::error("truncated-after-outage", format!("broker {id} truncated records that may have been acknowledged"))
+                .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
+                .remedy(recover)
+        }
+        "missing-records" => Finding::error("missing-records", format!("logs on broker {id} lack their first records"))
+            .cause("files were removed, or a wrong clock expired them; each log is fetched again once its leader's is verified")
+            .remedy(format!("if this stays, repair the leader's log; or stop the broker and remove these directories: {paths}")),
         "stray-log" => Finding::warning("stray-log", format!("broker {id} has set logs aside"))
             .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
             .remedy(format!("check them with `vltava log dump`, and delete them when the ISR is complete: {paths}")),

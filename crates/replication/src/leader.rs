@@ -146,9 +146,11 @@ impl Leader {
         self.high_watermark
     }
 
-    /// The lowest log start offset of the followers in the ISR.
+    /// The lowest log start offset of the followers that could be elected. While the ISR is too small, that can be any
+    /// of them (KIP-966).
     pub fn low_watermark(&self) -> Option<Offset> {
-        self.followers.iter().filter(|it| self.view.in_sync.contains(&it.node)).map(|it| it.log_start).min()
+        let counts = |follower: &&Follower| self.holds_high_watermark(follower) || !self.has_enough_in_sync();
+        self.followers.iter().filter(counts).map(|it| it.log_start).min()
     }
 
     /// Until the high watermark reaches the start of this epoch, it may be lower than the previous leader's. The leader

@@ -57,7 +57,7 @@ pub use log::{
     Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal, Truncated,
     Verified,
 };
-pub use log::{CleanerPosition, LocalSegment, StartState, StreamCleaner, Tiering};
+pub use log::{CleanerPosition, Deletion, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};

@@ -34,6 +34,7 @@ pub(crate) const RUN: &str = "vltava-run";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
+pub(crate) const DELETIONS: &str = "vltava-deleted-offsets";
 pub(crate) const CLEANED_TO: &str = "cleaner-offset-checkpoint";
 /// Holds room for what must go on when the disk is full.
 pub(crate) const RESERVE: &str = "vltava-reserve";

@@ -41,6 +41,8 @@ pub(crate) struct ReplicaSession {
     pub(crate) next_epoch: i32,
     /// The bytes that the follower offers to download from the bucket in this request.
     pub(crate) download_bytes: Option<u32>,
+    /// The follower makes its log start offsets equal to the leader's. Apache Kafka applies retention by itself.
+    pub(crate) matches_log_starts: bool,
     pub(crate) changed: Arc<ChangedSlots>,
     numbers: HashMap<PartitionRef, u64>,
     slots: HashMap<u64, Slot>,

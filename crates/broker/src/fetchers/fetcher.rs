@@ -14,7 +14,7 @@ use replication::{FetchSession, SessionFetch};
 use types::{ErrorCode, NodeId};
 use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
-use super::{FetcherParts, Followed, Key, Mailbox, download, messages};
+use super::{FetcherParts, Followed, Key, Mailbox, download, log_starts, messages};
 use crate::partition::{AppendError, Durability, Partition, REFERRAL_TAG};
 use crate::peers::{Address, Connection, PeerError, Role};
 use crate::tasks;
@@ -291,6 +291,7 @@ impl Fetcher {
     async fn apply(&mut self, response: FetchResponse) -> Result<(), PeerError> {
         let (mut bytes, mut max_lag, mut to_throttle) = (0, 0, Vec::new());
         let mut truncated = Vec::new();
+        let mut moved = Vec::new();
         for topic in response.responses {
             for fetched in topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
@@ -308,10 +309,18 @@ impl Fetcher {
                     to_throttle.extend(self.count(&followed.0, appended, lag).then_some(key));
                 }
                 max_lag = max_lag.max(lag);
-                self.note_result(key, &followed, result.map(drop));
+                match result {
+                    Ok(_) if followed.0.has_unstored_log_start() => moved.push((key, followed)),
+                    result => self.note_result(key, &followed, result.map(drop)),
+                }
             }
         }
         truncated.iter().for_each(|partition| partition.finish_truncation());
+        if !moved.is_empty() {
+            for (key, followed, result) in log_starts::store(&self.parts, moved) {
+                self.note_result(key, &followed, result.map_err(|error| AppendError::from(error).into()));
+            }
+        }
         self.throttle(to_throttle);
         self.parts.metrics.bytes_in.add(bytes as u64);
         self.parts.metrics.fetches.add(1);

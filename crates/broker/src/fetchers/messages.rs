@@ -6,10 +6,10 @@ use std::time::Duration;
 use replication::SessionFetch;
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Offset};
 use wire::fetch_request::{ForgottenTopicsData, Partition as FetchPartition, ReplicaState, Topic};
-use wire::{FetchRequest, ListOffsetsRequest, list_offsets_request};
+use wire::{FetchRequest, ListOffsetsRequest, UnknownTags, list_offsets_request};
 
 use super::{FetcherOptions, Key};
-use crate::partition::Partition;
+use crate::partition::{LOG_START_TAG, Partition};
 use crate::peers::{Connection, PeerError};
 
 /// The first version of Fetch with topic ids. Every broker in a KRaft cluster has it.
@@ -50,7 +50,12 @@ pub(super) fn fetch_request(
         }
         _ => (options.node, ReplicaState::default()),
     };
+    let mut unknown_tags = UnknownTags::default();
+    if fetch.session_epoch == 0 {
+        unknown_tags.push(LOG_START_TAG, Default::default());
+    }
     FetchRequest {
+        unknown_tags,
         replica_id,
         replica_state,
         max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),

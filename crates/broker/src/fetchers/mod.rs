@@ -3,6 +3,7 @@
 
 mod download;
 mod fetcher;
+mod log_starts;
 mod messages;
 
 pub(crate) use download::Downloads;

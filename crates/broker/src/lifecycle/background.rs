@@ -39,6 +39,7 @@ const CERTIFICATES_CHECK: Duration = Duration::from_secs(86_400);
 /// Starts what must run before the node joins the cluster.
 pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: UnboundedReceiver<Arc<Partition>>) {
     group.spawn(node.detector.clone().run());
+    group.spawn_to_end(super::self_check::run(node.clone(), group.token().clone()));
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
     for keys in node.doors.iter().filter_map(|door| door.bearer().and_then(Bearer::keys)) {
         group.spawn(async move { keys.keep_current().await });
@@ -146,15 +147,16 @@ fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>
     grouped.into_iter().filter(|(directory, _)| directory.failure().is_none())
 }
 
-fn retain(node: &Node) {
+pub(crate) fn retain(node: &Node) {
     let now_ms = node.clock.now_ms();
+    let starts: Vec<_> = node.all_partitions().into_iter().map(|it| (it.log_start(), it)).collect();
     for log in usable(node).flat_map(|(_, logs)| logs) {
         node.directories.retain(&log, now_ms);
         // Whoever read an old segment has opened its file, and nobody else closes it.
         log.release_files();
     }
     // Fetches report the new log start offsets.
-    node.all_partitions().iter().for_each(|partition| partition.waiters().wake());
+    starts.iter().filter(|(start, it)| it.log_start() != *start).for_each(|(_, it)| it.announce_log_start());
 }
 
 /// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs; says so where there are none.

@@ -12,7 +12,7 @@
 
 mod advertised;
 pub(crate) mod assemble;
-mod background;
+pub(crate) mod background;
 mod checkpoints;
 mod exposure;
 mod failures;
@@ -28,6 +28,7 @@ pub(crate) mod process;
 mod quorum_wait;
 mod room;
 mod run_record;
+mod self_check;
 mod sockets;
 mod start;
 mod voter_list;

@@ -78,7 +78,7 @@ impl Partition {
         (*current == term).then_some(leader.high_watermark().min(on_disk))
     }
 
-    /// Waits until every follower in the ISR has a log start offset of at least `offset`.
+    /// Waits until every follower that could be elected has stored a log start offset of at least `offset`.
     pub(crate) async fn deleted_on_followers(&self, offset: Offset, deadline: Instant) -> ErrorCode {
         let state = || match self.as_leader(|leader| leader.low_watermark()) {
             Some(lowest) => lowest.is_none_or(|lowest| lowest >= offset).then_some(ErrorCode::None),

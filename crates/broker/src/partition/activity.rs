@@ -17,12 +17,16 @@ pub(crate) struct Activity {
     pub(crate) uploads: super::Uploads,
     /// A high watermark may have moved.
     pub(crate) high_watermarks: Flag,
+    /// The publisher has applied metadata to a replica.
+    pub(crate) roles: Flag,
     /// A topic may have `flush.ms` or `flush.messages`.
     pub(crate) flush_rules: Flag,
     /// The controller may have the wrong log directory for a replica.
     pub(crate) directories: Notify,
     /// A corrupt segment has been found.
     pub(crate) corruption: Notify,
+    /// A follower's log starts later than its leader's.
+    pub(crate) later_starts: Notify,
     /// Since the start, a replica has been corrupt, has waited for another to compact, or has lacked the object store.
     pub(crate) has_had_alerts: AtomicBool,
     /// A replica has become tiered.

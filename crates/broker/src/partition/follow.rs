@@ -7,17 +7,17 @@ use std::sync::atomic::Ordering;
 use batch::BatchView;
 use bytes::Bytes;
 use replication::{Position, truncation_offset};
-use storage::{LogDirectory, Purged, Room, StorageError};
+use storage::{LogDirectory, Room, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 use wire::fetch_response;
 
 use super::role::Role;
-use super::{AppendError, PURGED_OFFSET_TAG, Partition};
+use super::{AppendError, LogStart, Partition, compacted_copy};
 
 impl Partition {
     /// Where this replica's log ends, for a fetch in this leader epoch.
     pub(crate) fn position(&self, leader_epoch: LeaderEpoch) -> Position {
-        let (log_start, fetch_offset) = (self.log_start(), self.log_end());
+        let (log_start, fetch_offset) = (self.stored_log_start(), self.log_end());
         let last_fetched_epoch = self.log.latest_epoch().filter(|_| fetch_offset > 0).unwrap_or(NO_EPOCH);
         Position { leader_epoch, fetch_offset, last_fetched_epoch, log_start }
     }
@@ -31,13 +31,13 @@ impl Partition {
         fetched: &fetch_response::Partition,
     ) -> Result<(), AppendError> {
         let (leader_start, high_watermark) = (fetched.log_start_offset, fetched.high_watermark);
-        let tag = fetched.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == PURGED_OFFSET_TAG);
-        let purged = tag.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(0, Offset::from_be_bytes);
+        let purged = compacted_copy::decode(&fetched.unknown_tags, epoch);
+        let deletion = LogStart::decode(&fetched.unknown_tags).and_then(|it| it.deletion);
         let (before, space) = ((self.high_watermark(), self.log_start()), self.check_free_space(directory));
         let appended = self.as_follower(epoch, || {
             self.checkpoint_truncation()?;
             if !records.is_empty() && space.is_ok() {
-                if !self.follow_purged_offset(directory, leader_start, Purged { offset: purged, copied_in: epoch })? {
+                if !self.follow_purged_offset(directory, leader_start, purged)? {
                     return Ok(());
                 }
                 // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
@@ -55,7 +55,7 @@ impl Partition {
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
             }
             self.log.advance_high_watermark(high_watermark);
-            self.log.advance_log_start(leader_start.min(self.high_watermark()))
+            self.follow_log_start(LogStart { offset: leader_start, deletion })
         });
         if (self.high_watermark(), self.log_start()) != before {
             self.context.activity.high_watermarks.raise();

@@ -101,7 +101,7 @@ impl Partition {
         let Some((limits, end)) = self.copied_retention().filter(|_| self.is_leader()) else { return Ok(()) };
         crate::tasks::block_in_place(|| {
             let Some(expired) = self.log.expired_end(&limits, self.context.clock.now_ms())? else { return Ok(()) };
-            self.log.advance_log_start(expired.min(end)).map(|()| self.announce_log_start())
+            self.log.delete_records_before(expired.min(end)).map(|_| self.announce_log_start())
         })
     }
 
@@ -133,6 +133,11 @@ impl Partition {
         let local = self.log.epoch_starts()?.into_iter().find(|start| start.epoch >= first_local);
         let is_abort = |it: Header| it.is_control() && it.producer_id() != RESET_PRODUCER_ID;
         Ok((local.map_or(end, |it| it.start_offset)..end).all(|at| self.header_before(at + 1).is_some_and(is_abort)))
+    }
+
+    /// Does the source cluster still supply this partition's records?
+    pub(super) fn is_mirroring(&self) -> bool {
+        self.mirrored_in(TopicState::Mirroring).is_some()
     }
 
     fn mirrored_in(&self, state: TopicState) -> Option<MirroredTopic> {
@@ -215,7 +220,7 @@ impl Partition {
             crate::tasks::block_in_place(|| self.restart_log(directory, offset))?;
         }
         self.checkpoint_truncation()?;
-        self.log.advance_log_start(batches.log_start.min(self.high_watermark()))?;
+        self.log.delete_records_before(batches.log_start.clamp(0, self.high_watermark()))?;
         if !batches.records.is_empty() {
             self.check_free_space(directory)?;
             self.log.append_as_follower(&batches.records, epoch)?;

@@ -8,12 +8,14 @@
 mod acknowledge;
 mod activity;
 mod commit_waiters;
+mod compacted_copy;
 mod diskless;
 mod durability;
 mod errors;
 mod follow;
 mod integrity;
 mod lease;
+mod log_start;
 mod lookups;
 mod mirror;
 mod placement;
@@ -30,11 +32,13 @@ mod waiters;
 
 pub(crate) use acknowledge::Unacknowledged;
 pub(crate) use activity::Activity;
+pub(crate) use compacted_copy::PURGED_OFFSET_TAG;
 pub(crate) use diskless::{REFERRAL_TAG, Run, Uploads};
 pub(crate) use durability::Durability;
 pub(crate) use errors::{AppendError, ReadError};
 pub(crate) use integrity::Awaited;
 pub(crate) use lease::Lease;
+pub(crate) use log_start::{LOG_START_TAG, LaterStart, LogStart};
 pub(crate) use lookups::Found;
 pub(crate) use mirror::SourceBatches;
 pub(crate) use produce::{ProduceFrom, QueuedBatch, TopicRules};
@@ -44,7 +48,6 @@ pub(crate) use replica_fetches::{ChangedSlots, Subscription};
 pub(crate) use role::{Replicas, Term};
 pub(crate) use sync_turns::SyncTurns;
 pub(crate) use tiered::{REMOTE_POSITION, RemoteRead, RemoteReads, TierRules, is_remote, remote_bytes};
-pub(crate) use truncation::PURGED_OFFSET_TAG;
 pub(crate) use waiters::{Precedence, Waiter, Waiters, Watch};
 
 use std::fmt;
@@ -94,6 +97,7 @@ pub(crate) struct Partition {
     damaged: AtomicBool,
     integrity: Mutex<integrity::Integrity>,
     truncations: truncation::Truncations,
+    followed_start: log_start::FollowedStart,
     tier: std::sync::OnceLock<Box<tiered::Tier>>,
 }
 
@@ -117,9 +121,11 @@ impl Partition {
         rules: Arc<TopicRules>,
         context: Arc<PartitionContext>,
     ) -> Partition {
+        log.set_follows_leader(true);
         Partition {
             name: log.partition().clone(),
             truncations: truncation::Truncations::new(log.log_end_offset()),
+            followed_start: log_start::FollowedStart::default(),
             topic_id,
             log,
             directory: AtomicUsize::new(directory),

@@ -1,10 +1,10 @@
 //! What the metadata says about this replica apart from its role: ISR membership, reassignment and throttles. Fetches
 //! read these flags instead of looking the partition up in the image.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use metadata::image::Partition as Registration;
-use types::NodeId;
+use types::{LeaderEpoch, NodeId};
 
 use super::Partition;
 
@@ -18,6 +18,7 @@ pub(super) struct Placement {
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
     awaits_first_fetch: AtomicBool,
+    clean_since: AtomicI32,
 }
 
 impl Partition {
@@ -26,6 +27,7 @@ impl Partition {
         let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
         has_eligible_replicas
             .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
+        self.placement.clean_since.store(registration.map_or(LeaderEpoch::MAX, |it| it.clean_since), Ordering::Relaxed);
         is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
         has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
     }
@@ -39,6 +41,11 @@ impl Partition {
     /// Is this replica in the ISR, by the last published metadata?
     pub(crate) fn is_in_isr(&self) -> bool {
         self.placement.is_in_isr.load(Ordering::Relaxed)
+    }
+
+    /// Every leader after this leader epoch had all committed records.
+    pub(super) fn clean_since(&self) -> LeaderEpoch {
+        self.placement.clean_since.load(Ordering::Relaxed)
     }
 
     /// Is a reassignment adding replicas to the partition?

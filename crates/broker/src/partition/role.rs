@@ -69,6 +69,8 @@ impl Partition {
         let gate = self.write_gate.lock();
         self.log.write_queued();
         self.finish_following();
+        self.forget_later_start();
+        self.log.set_follows_leader(false);
         self.forget_epochs_above(view.epoch);
         let mut role = self.role.lock();
         let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
@@ -108,6 +110,10 @@ impl Partition {
         let gate = self.write_gate.lock();
         if !canary::planted("queue-outlives-leadership") {
             self.log.write_queued();
+        }
+        self.log.set_follows_leader(true);
+        if epoch != self.leader_epoch() {
+            self.forget_later_start();
         }
         let mut role = self.role.lock();
         let (was_leader, last_term) = match &*role {

@@ -5,15 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
-use storage::{LogDirectory, Purged, StorageError, Truncation};
+use storage::{LogDirectory, StorageError, Truncation};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 
 use super::Partition;
 use crate::tasks;
-
-/// The tagged field of a partition in a Fetch response that holds the leader's purged offset as an int64. It is sent
-/// only to a follower that fetches below that offset.
-pub(crate) const PURGED_OFFSET_TAG: u32 = 10040;
 
 /// What a replica knows for its truncations.
 #[derive(Debug)]
@@ -62,7 +58,7 @@ impl Partition {
     }
 
     /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader
-    /// from the ISR, which has all committed records.
+    /// from the ISR, which has all committed records. So has any leader after clean elections only.
     fn reason_to_keep(&self, offset: Offset) -> Option<Truncation> {
         let is_below = |end: &AtomicI64| offset < end.load(Ordering::Relaxed);
         if offset < self.high_watermark() {
@@ -70,10 +66,20 @@ impl Partition {
         }
         let is_unknown =
             is_below(&self.truncations.loaded_end) || (is_below(&self.truncations.fetched_end) && !self.is_in_isr());
-        (is_unknown && !canary::planted("truncation-trusts-high-watermark")).then_some(Truncation::Unconfirmed)
+        if !is_unknown || canary::planted("truncation-trusts-high-watermark") {
+            return None;
+        }
+        let is_clean = self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|it| it >= self.clean_since()));
+        // Mirrored batches have the source's epochs, and the leader copies them again.
+        (!is_clean && !self.is_mirroring()).then_some(Truncation::AfterOutage)
     }
 
-    fn keep_copy(&self, directory: &LogDirectory, offset: Offset, reason: Truncation) -> Result<(), StorageError> {
+    pub(super) fn keep_copy(
+        &self,
+        directory: &LogDirectory,
+        offset: Offset,
+        reason: Truncation,
+    ) -> Result<(), StorageError> {
         let (log_end, high_watermark) = (self.log_end(), self.high_watermark());
         if self.log_start() == log_end || canary::planted("truncation-keeps-no-copy") {
             return Ok(());
@@ -81,7 +87,7 @@ impl Partition {
         let (copy, omitted_bytes) = directory.keep_copy(&self.log, offset.max(self.log_start()), reason)?;
         let what = match reason {
             Truncation::Committed => "truncating committed records that the leader does not have",
-            Truncation::Unconfirmed => {
+            Truncation::Unconfirmed | Truncation::AfterOutage => {
                 "truncating records that the leader does not have and that may have been committed"
             }
             Truncation::Refetched => {
@@ -144,50 +150,6 @@ impl Partition {
         {
             tracing::error!(partition = %self, %error, "cannot update the purged offset");
         }
-    }
-
-    /// Nothing is missing from the records that come next.
-    fn cap_purged_offset(&self) -> Result<(), StorageError> {
-        let purged = self.log.purged_offset()?;
-        if purged == 0 || purged <= self.log_end() {
-            return Ok(());
-        }
-        let capped = Purged { offset: self.log_end(), copied_in: NO_EPOCH };
-        tasks::block_in_place(|| self.log.update_purged(|purged| *purged = capped))
-    }
-
-    /// Returns whether fetched records may be appended. Below its purged offset, a leader's log is consistent only as
-    /// a whole, so a log that has records from another source is discarded.
-    pub(super) fn follow_purged_offset(
-        &self,
-        directory: &Arc<LogDirectory>,
-        leader_start: Offset,
-        leader: Purged,
-    ) -> Result<bool, StorageError> {
-        if leader.offset == 0 || leader.offset <= self.log_end() || canary::planted("follower-ignores-purged-offset") {
-            return self.cap_purged_offset().map(|()| true);
-        }
-        if self.log.purged()? == leader {
-            return Ok(true);
-        }
-        tasks::block_in_place(|| {
-            if self.log_end() <= leader_start || self.log.size() == 0 {
-                return self.log.update_purged(|purged| *purged = leader).map(|()| true);
-            }
-            // A member of the ISR could be elected. It makes no progress, so the leader removes it.
-            if !self.is_in_isr() {
-                self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
-                self.restart_log(directory, leader_start.max(0))?;
-            }
-            Ok(false)
-        })
-    }
-
-    /// The purged offset that a follower with this fetch offset must be sent.
-    pub(crate) fn purged_above(&self, offset: Offset) -> Option<Offset> {
-        let purged = self.log.purged_offset().unwrap_or_else(|_| self.log.closed_end());
-        // An unclean election can choose a replica that had not copied the log up to its purged offset.
-        (purged > offset).then(|| purged.min(self.log_end()))
     }
 
     /// The leader epoch of the record before this offset.

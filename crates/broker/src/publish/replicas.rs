@@ -148,6 +148,7 @@ impl ReplicaPublisher {
 
     /// Ends a replica's role before its log is deleted or set aside.
     fn retire(&self, partition: &Arc<Partition>) {
+        self.context.activity.roles.raise();
         partition.set_placement(self.node, None);
         self.follow(partition, NO_NODE, partition.leader_epoch());
     }
@@ -178,7 +179,7 @@ impl ReplicaPublisher {
             }
             let (was_here, place) = (was_here(number), Place::of(registration, self.node));
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
-            if let Some(corrupt) = here.take_if(|it| is_given_up && it.is_replaceable()) {
+            if let Some(corrupt) = here.take_if(|it| is_given_up && (it.is_replaceable() || it.lacks_first_records())) {
                 known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
                 self.retire(&corrupt);
                 self.directories.set_aside(&corrupt);
@@ -247,6 +248,7 @@ impl ReplicaPublisher {
     }
 
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage, image: &ClusterImage) {
+        self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
         self.directories.at(partition.directory()).into_iter().for_each(|it| partition.rewind_mirrored(it));
         if is_electable(registration, self.node) {

@@ -1,5 +1,6 @@
 //! Finds corrupt segments in the background (`scan`), and repairs them from the other replicas (`repair`).
 
+mod log_start;
 mod repair;
 mod scan;
 
@@ -54,6 +55,7 @@ impl Scrubber {
 
     pub(crate) fn start(self: &Arc<Scrubber>) {
         self.tasks.spawn(scan::run(self.clone()));
+        self.tasks.spawn(log_start::run(self.clone()));
         self.tasks.spawn(repair::run(self.clone()));
     }
 

@@ -16,14 +16,14 @@ use super::world::World;
 use crate::compaction;
 
 const ROLLING: &[(&str, &str)] = &[("segment.ms", "100")];
-const COMPACTED: &[(&str, &str)] = &[
+pub(super) const COMPACTED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("segment.ms", "100"),
     ("delete.retention.ms", "100"),
     ("min.cleanable.dirty.ratio", "0"),
 ];
 
-fn busy_shape() -> Shape {
+pub(super) fn busy_shape() -> Shape {
     let settings = vec![
         ("log.cleaner.backoff.ms", "200"),
         ("log.cleaner.dedupe.buffer.size", "2097152"),
@@ -51,12 +51,12 @@ fn put_in(world: &mut World, place: (&str, i32), key: &str, value: Option<&str>)
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
-fn put(world: &mut World, key: &str, value: Option<&str>) {
+pub(super) fn put(world: &mut World, key: &str, value: Option<&str>) {
     put_in(world, (TOPIC, 0), key, value);
 }
 
 /// Writes for long enough that compaction removes everything that it may.
-fn churn(world: &mut World) {
+pub(super) fn churn(world: &mut World) {
     for _ in 0..8 {
         world.run_for(500);
         put(world, "other", Some("filler"));
@@ -69,19 +69,19 @@ fn segments_in(world: &World, broker: NodeId, directory: &Path) -> Vec<(PathBuf,
     paths.map(|it| directory.join(it.name)).map(|path| (path.clone(), disk.read(&path).unwrap())).collect()
 }
 
-fn segments(world: &World, broker: NodeId) -> Vec<(PathBuf, Vec<u8>)> {
+pub(super) fn segments(world: &World, broker: NodeId) -> Vec<(PathBuf, Vec<u8>)> {
     segments_in(world, broker, &Path::new(LOG_DIR).join("t-0"))
 }
 
-fn bytes(world: &World, broker: NodeId) -> Vec<u8> {
+pub(super) fn bytes(world: &World, broker: NodeId) -> Vec<u8> {
     segments(world, broker).into_iter().flat_map(|it| it.1).collect()
 }
 
-fn contains(bytes: &[u8], text: &str) -> bool {
+pub(super) fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|it| it == text.as_bytes())
 }
 
-fn strays(world: &World, broker: NodeId) -> Vec<Stray> {
+pub(super) fn strays(world: &World, broker: NodeId) -> Vec<Stray> {
     world.machine(broker).node().unwrap().directories.at(0).unwrap().strays().unwrap()
 }
 
@@ -136,12 +136,15 @@ fn consumer_gets_no_wrong_offset_from_a_segment_that_is_known_to_be_corrupt() {
 #[test]
 fn follower_keeps_truncated_records_also_with_a_stale_high_watermark() {
     // The invariants reject a leader without the committed records, so the test gives the follower such a response.
-    for (is_restarted, expected) in [(false, Truncation::Committed), (true, Truncation::Unconfirmed)] {
+    for (is_restarted, expected) in [(false, Truncation::Committed), (true, Truncation::AfterOutage)] {
         let settings = vec![("replica.high.watermark.checkpoint.interval.ms", "3600000")];
         let mut world = cluster(&Shape { settings, ..shape(1) }, &[A, B], &[]);
         ["stays", "acknowledged", "last"].into_iter().for_each(|value| world.write(A, value));
         if is_restarted {
-            world.kill(B);
+            // The election outside the ISR could have chosen an older state.
+            [1, A, B].into_iter().for_each(|node| world.kill(node));
+            [1, A].into_iter().for_each(|node| world.restart(node));
+            world.wait_for("no election", WAIT_MS, |world| world.replica(A).is_some_and(|it| it.is_leader()));
             world.network.cut(B, A, std::time::Duration::from_millis(WAIT_MS));
             world.restart(B);
         }

@@ -84,6 +84,13 @@ impl Machine {
         format.run(&self.simulated.disk(), &self.settings, &self.clock).expect("an empty disk can be formatted");
     }
 
+    /// Changes a setting for the next process.
+    pub(super) fn set(&mut self, key: &'static str, value: &'static str, shape: &Shape) {
+        let mut shape = shape.clone();
+        shape.settings.push((key, value));
+        self.settings = shape.settings_of(self.id);
+    }
+
     /// The node, where it runs.
     pub(super) fn node(&self) -> Option<&Arc<Node>> {
         self.run.as_ref().map(|run| &run.node)
@@ -161,10 +168,8 @@ impl Machine {
             let _ = directory.checkpoint(&logs);
             let _ = directory.write_high_watermarks(&logs);
         }
-        for partition in &partitions {
-            node.directories.retain(partition.log(), self.clock.now_ms());
-            partition.log().expire_producers();
-        }
+        crate::lifecycle::background::retain(node);
+        partitions.iter().for_each(|partition| partition.log().expire_producers());
     }
 }
 

@@ -6,9 +6,12 @@ mod checkpoints;
 mod detection;
 mod fetch_pause;
 mod fetch_state;
+mod fitness;
+mod log_start;
 mod share_consumers;
 mod share_elections;
 mod share_state;
+mod truncation;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -38,6 +38,7 @@ pub(super) enum Event {
     /// The power goes now, if the planned disk operation has not come.
     CutPower(NodeId),
     FreeDisk(NodeId),
+    ThawDisk(Owner),
 }
 
 /// The world.
@@ -247,6 +248,7 @@ impl World {
             Event::Resume(owner) => self.executor.resume(owner),
             Event::CutPower(id) if self.outages.is_armed(id) => self.lose_power(id),
             Event::CutPower(_) => {}
+            Event::ThawDisk(owner) => self.executor.thaw(owner),
             Event::FreeDisk(id) => self.machine(id).simulated.set_full(false),
         }
     }
@@ -319,6 +321,7 @@ impl World {
         if !self.run_until(RECOVERY_MS, |world| world.unsettled(true).is_none()) {
             violated(self.unsettled(true).unwrap_or_default());
         }
+        self.invariants.check_settled(&self.machines);
     }
 
     /// Everything that each disk did.

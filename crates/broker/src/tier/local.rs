@@ -25,7 +25,11 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
         directories.retain(&log, now_ms);
         end
     };
+    let log_start = partition.log_start();
     let end = remote.blocking(plan).await?;
+    if partition.log_start() != log_start {
+        partition.announce_log_start();
+    }
     if end <= start {
         return Ok(false);
     }

@@ -72,7 +72,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         let message = format!("One request may assign at most {MAX_ASSIGNMENTS} replicas, not {assignments}.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
-    let (mut online, mut offline) = (Vec::new(), Vec::new());
+    let (mut online, mut offline, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
     let mut assigned = Vec::with_capacity(command.directories.len());
     for DirectoryAssignment { directory, topics } in command.directories {
         let is_online = broker.has_online_directory(directory);
@@ -82,7 +82,14 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
             for number in numbers {
                 let result = assign_one(draft, broker.id, directory, topic_id, number);
                 if result.is_ok() {
-                    let alike = if is_online { &mut online } else { &mut offline };
+                    let alike = if is_online {
+                        &mut online
+                    } else if directory == Uuid::DIRECTORY_LOST && is_led_by_another(draft, broker.id, topic_id, number)
+                    {
+                        &mut given_up
+                    } else {
+                        &mut offline
+                    };
                     alike.push((topic_id, number));
                 }
                 partitions.push((number, result));
@@ -92,8 +99,15 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         assigned.push(AssignedDirectory { directory, topics: assigned_topics });
     }
     remove_from_partitions(draft, broker.id, Departure::Clean, &offline);
+    // A replica that stayed in the ELR could not be fetched again, and the ISR would stay too small.
+    remove_from_partitions(draft, broker.id, Departure::Unclean, &given_up);
     elect_where_leaderless(draft, &online);
     Ok(assigned)
+}
+
+fn is_led_by_another(draft: &Draft<'_>, broker: NodeId, topic_id: Uuid, number: i32) -> bool {
+    let partition = draft.image().topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&number));
+    partition.is_some_and(|it| it.has_leader() && it.leader != broker)
 }
 
 fn assign_one(

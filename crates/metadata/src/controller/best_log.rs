@@ -273,6 +273,11 @@ impl<'c> Comparison<'c> {
         })
     }
 
+    /// Does this replica certainly have all committed records? An intact one may be a snapshot of an older state.
+    pub fn is_complete(&self, id: NodeId) -> bool {
+        self.known.iter().any(|it| it.id == id && it.is_eligible && it.log.completeness == Completeness::Complete)
+    }
+
     /// The replicas that cannot stay eligible beside this leader, because what they lack may have been committed.
     pub fn behind(&self, leader: NodeId) -> Vec<NodeId> {
         let Some(leader) = self.known.iter().find(|it| it.id == leader) else { return Vec::new() };

@@ -32,7 +32,7 @@ pub(super) struct PartitionChange<'d> {
     pub never: Option<NodeId>,
     /// A broker that lost what it had: it is no eligible leader any more.
     pub unclean_shutdown: Option<NodeId>,
-    /// Replicas that are the last clean choice (`reachability.rs`).
+    /// Replicas that are the last clean choice (`reachability.rs`, `fitness.rs`).
     pub unreachable: Vec<NodeId>,
     pub isr: Vec<NodeId>,
     pub replicas: Vec<NodeId>,
@@ -47,6 +47,8 @@ pub(super) struct PartitionChange<'d> {
 impl<'d> PartitionChange<'d> {
     pub fn new(draft: &'d Draft<'_>, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
         let awaits_suspect = draft.awaits_suspect(partition);
+        let mut unreachable = draft.broken_links.unreachable_followers(partition);
+        unreachable.extend(super::fitness::Replicas::of(draft, topic, partition).unfit_followers());
         let unclean = !awaits_suspect && draft.allows_unclean_election(&topic.name);
         PartitionChange {
             image: draft.image(),
@@ -60,7 +62,7 @@ impl<'d> PartitionChange<'d> {
             election: if unclean { Election::Unclean } else { Election::Online },
             never: None,
             unclean_shutdown: None,
-            unreachable: draft.broken_links.unreachable_followers(partition),
+            unreachable,
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),
             removing_replicas: partition.removing_replicas.clone(),
@@ -146,6 +148,9 @@ impl<'d> PartitionChange<'d> {
                 self.election,
             );
             let elected = comparison.elect(self.election);
+            if comparison.is_complete(elected.leader) {
+                crate::image::clean_elections::mark_complete(record);
+            }
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
             elected

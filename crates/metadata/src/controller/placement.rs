@@ -188,5 +188,6 @@ pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Opti
         partition_epoch: 0,
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
+        clean_since: 0,
     })
 }

@@ -10,6 +10,7 @@
 pub(crate) mod acl;
 mod apply;
 mod changes;
+pub(crate) mod clean_elections;
 mod config;
 pub mod mirror;
 mod nodes;

@@ -47,8 +47,10 @@ impl ClusterImage {
         self.topics().flat_map(move |topic| {
             let created = TopicRecord { name: topic.name.clone(), topic_id: topic.id, ..Default::default() };
             let partitions = topic.partitions.iter();
-            let partitions = partitions.map(move |(number, partition)| partition.to_record(topic.id, *number, version));
-            let partitions = partitions.map(move |record| self.with_unclean_elections(record));
+            let partitions = partitions.map(move |(number, partition)| {
+                let record = self.with_unclean_elections(partition.to_record(topic.id, *number, version));
+                super::clean_elections::write(partition, record)
+            });
             std::iter::once(MetadataRecord::Topic(created)).chain(partitions.map(MetadataRecord::Partition))
         })
     }

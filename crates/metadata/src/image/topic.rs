@@ -6,6 +6,7 @@ use machine::SharedMap;
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE, NodeId, Str, Uuid};
 
+use super::clean_elections;
 use crate::MetadataVersion;
 
 /// In a PartitionChangeRecord: the leader stays, and so does the leader epoch.
@@ -83,6 +84,8 @@ pub struct Partition {
     pub eligible_leader_replicas: Vec<NodeId>,
     /// Who led last, while nobody can lead safely.
     pub last_known_elr: Vec<NodeId>,
+    /// Every leader after this leader epoch had all committed records.
+    pub clean_since: LeaderEpoch,
 }
 
 impl Partition {
@@ -120,6 +123,7 @@ impl Partition {
             partition_epoch: record.partition_epoch,
             eligible_leader_replicas: record.eligible_leader_replicas.clone().unwrap_or_default(),
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
+            clean_since: clean_elections::read(record),
         };
         partition.directories.resize(partition.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         partition
@@ -147,7 +151,11 @@ impl Partition {
             partition_epoch: self.partition_epoch.wrapping_add(1),
             eligible_leader_replicas: or_else(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
             last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
+            clean_since: self.clean_since,
         };
+        if clean_elections::is_doubtful(self, record) {
+            changed.clean_since = changed.leader_epoch;
+        }
         changed.directories.resize(changed.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         changed
     }

@@ -72,6 +72,7 @@ mod tests {
                     if let MetadataRecord::Partition(partition) = &record {
                         let bytes = encode_one(partition, version).unwrap();
                         let plain = PartitionRecord { unknown_tags: Default::default(), ..partition.clone() };
+                        let plain = crate::image::clean_elections::write(image.partition("t", 0).unwrap(), plain);
                         let added = bytes.len() - encode_one(&plain, version).unwrap().len();
                         assert_eq!(added, if expected[1] == NO_EPOCH { 0 } else { 11 });
                         record = decode(bytes).unwrap().0;

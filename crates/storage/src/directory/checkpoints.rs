@@ -66,6 +66,7 @@ impl LogDirectory {
             let lines = begun.map(|log| (log.partition().clone(), log.log_start_offset()));
             kept.entry(names::LOG_STARTS).or_default().extend(lines);
         }
+        self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
         self.write_offsets(names::LOG_STARTS, logs, Log::log_start_offset)
     }
 
@@ -76,7 +77,7 @@ impl LogDirectory {
 
     /// Is the log here? A list of logs may be older than a move to another directory, or than a deletion: then the lines are gone, and
     /// another log of the name must not find them again.
-    fn has(&self, log: &Log) -> bool {
+    pub(super) fn has(&self, log: &Log) -> bool {
         log.is_in(&self.health) && !log.is_deleted()
     }
 
@@ -110,6 +111,7 @@ impl LogDirectory {
     pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
         self.record_removal(partitions);
         self.remove_lines(names::MISSING_SEGMENTS, partitions)?;
+        self.forget_deletions(partitions)?;
         for name in [names::RECOVERY_POINTS, names::LOG_STARTS, names::HIGH_WATERMARKS, names::CLEANED_TO] {
             self.edit(name, |offsets| {
                 let before = offsets.len();
@@ -139,6 +141,8 @@ impl LogDirectory {
             })
         };
         self.health.run.append(|| log.end_line());
+        self.health.run.sync();
+        self.store_deletions(std::iter::once(log))?;
         line(names::RECOVERY_POINTS, log.log_end_offset())?;
         line(names::LOG_STARTS, log.log_start_offset())?;
         line(names::HIGH_WATERMARKS, log.high_watermark())?;
@@ -154,6 +158,7 @@ impl LogDirectory {
         // What is appended in the place of what was cut is dirty.
         self.edit(names::CLEANED_TO, |offsets| lower(offsets, logs, Log::log_end_offset))?;
         self.edit(names::HIGH_WATERMARKS, |offsets| lower(offsets, logs, Log::log_end_offset))?;
+        self.edit(names::LOG_STARTS, |offsets| lower(offsets, logs, Log::log_start_offset))?;
         // The file has a line for each partition, and a change of leader can truncate thousands of logs.
         if !logs.iter().any(|log| log.has_lowered_recovery_point()) {
             return Ok(());

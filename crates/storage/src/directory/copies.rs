@@ -28,20 +28,24 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 pub enum Truncation {
     /// They were below the replica's high watermark.
     Committed,
-    /// They may have been committed without the replica's knowledge.
+    /// They followed a torn or corrupt batch. Earlier versions also kept the uncommitted end of a log for this reason.
     Unconfirmed,
     /// The replica discarded its log to fetch it again.
     Refetched,
+    /// They may have been committed without the replica's knowledge, and the leader was elected outside the ISR.
+    AfterOutage,
 }
 
 impl Truncation {
-    const ALL: [Truncation; 3] = [Truncation::Committed, Truncation::Unconfirmed, Truncation::Refetched];
+    const ALL: [Truncation; 4] =
+        [Truncation::Committed, Truncation::Unconfirmed, Truncation::Refetched, Truncation::AfterOutage];
 
     fn note(self) -> &'static str {
         match self {
             Truncation::Committed => "vltava-truncated-committed",
             Truncation::Unconfirmed => "vltava-truncated-unconfirmed",
             Truncation::Refetched => "vltava-truncated-refetched",
+            Truncation::AfterOutage => "vltava-truncated-after-outage",
         }
     }
 }

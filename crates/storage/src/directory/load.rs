@@ -133,7 +133,10 @@ impl LogDirectory {
                 Some(closed) => closed.summary.segments.clone(),
                 None => run.as_ref()?.segments(partition, hints.recovery_point),
             };
-            Some((partition.clone(), self.find_missing_segment(partition, &expected, hints.log_start)?))
+            let missing = self.find_missing_segment(partition, &expected, hints.log_start).or_else(|| {
+                self.find_missing_start(partition, run.as_ref()?.max_first_segment(partition), hints.log_start)
+            });
+            Some((partition.clone(), missing?))
         });
         let missing: Offsets = missing.collect();
         self.add_missing_segments(missing.clone()).map_err(|error| self.unwritten(names::MISSING_SEGMENTS, &error))?;
@@ -164,6 +167,7 @@ impl LogDirectory {
         for log in &loaded.logs {
             log.advance_high_watermark(offset_of(&high_watermarks, log.partition()));
         }
+        self.load_deletions(&loaded.logs);
         self.update_checkpoints(&loaded, &partitions, &last)?;
         let is_complete = loaded.failed.is_empty() && loaded.missing.is_empty() && loaded.shortened.is_empty();
         loaded.clean_broker_epoch =

@@ -2,6 +2,8 @@
 //! would hide records that other replicas have. `vltava-missing-segments` lists them until they are replaced.
 //! `vltava-replaced-logs` then lists them, and corrupt logs, until the new copy is complete.
 
+use std::path::Path;
+
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
 use super::LogDirectory;
@@ -58,18 +60,35 @@ impl LogDirectory {
             return None;
         }
         let path = self.path.join(names::partition_directory(partition));
-        // A power failure can undo the last rename of a compaction. Recovery repeats it.
-        let is_swapped = |base: Offset| {
-            self.disk.exists(&path.join(format!("{}{}", names::file_name(base, names::LOG), names::SWAP)))
-        };
         let found = Listing::of(&self.disk, &path).ok()?.segments;
         let last = found.last()?.0;
         let closed = expected.windows(2).filter(|pair| pair[0].0 < last && pair[1].0 > log_start);
         let is_missing = |(base, length): &(Offset, u64)| {
             found.binary_search_by_key(base, |it| it.0).map_or(true, |index| found[index].1 < *length)
-                && !is_swapped(*base)
+                && !self.is_swapped(&path, *base)
         };
         closed.map(|pair| pair[0]).find(is_missing).map(|(base, _)| base)
+    }
+
+    /// Returns `max_first` if the log has records, and its first segment starts after that offset and after `log_start`.
+    pub(super) fn find_missing_start(
+        &self,
+        partition: &TopicPartition,
+        max_first: Offset,
+        log_start: Offset,
+    ) -> Option<Offset> {
+        let path = self.path.join(names::partition_directory(partition));
+        let found = Listing::of(&self.disk, &path).ok()?.segments;
+        let is_missing = found.first()?.0 > max_first.max(log_start)
+            && *partition.topic != *CLUSTER_METADATA
+            && found.iter().any(|(_, length)| *length > 0)
+            && !self.is_swapped(&path, max_first);
+        is_missing.then_some(max_first)
+    }
+
+    /// A power failure can undo the last rename of a compaction. Recovery repeats it.
+    fn is_swapped(&self, directory: &Path, base: Offset) -> bool {
+        self.disk.exists(&directory.join(format!("{}{}", names::file_name(base, names::LOG), names::SWAP)))
     }
 
     pub(super) fn add_missing_segments(&self, missing: Offsets) -> Result<(), StorageError> {

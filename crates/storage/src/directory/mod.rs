@@ -13,6 +13,7 @@ mod progress;
 mod room;
 mod run;
 mod scan_files;
+mod starts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -51,6 +51,11 @@ impl RunFile {
         segments.and_then(|segments| segments.last()).map_or(0, |last| last.0)
     }
 
+    /// The highest base offset that a log's first segment can have. Unlike the list of segments, it is always on the disk.
+    pub(super) fn max_first_segment(&self, partition: &TopicPartition) -> Offset {
+        self.logs.max_first_segments.get(partition).copied().unwrap_or(0)
+    }
+
     /// The segments that a log had, with their lengths. After a restart of the machine, those above the
     /// recovery point may be shorter, which recovery handles.
     pub(super) fn segments(&self, partition: &TopicPartition, recovery_point: Offset) -> Vec<(Offset, u64)> {

@@ -2,6 +2,7 @@
 //! the bytes do not justify.
 
 pub(crate) mod clean_shutdown;
+pub(crate) mod deletions;
 pub(crate) mod epoch_file;
 pub(crate) mod index;
 pub(crate) mod logs_checkpoint;

@@ -5,10 +5,12 @@
 //! 1
 //! <broker epoch> <boot id or -> <synced: true or false> <ctime of meta.properties> [<broker id>:<broker epoch> …]
 //! <topic> <partition> [<end offset> <base offset>:<bytes> …]
+//! <topic> <partition> first=<base offset>
 //! ```
 //!
-//! Lines of the last kind are appended. The last one of a partition counts, and 0 means that its log is gone. A line
+//! Lines of the last two kinds are appended. The last one of a partition counts, and 0 means that its log is gone. A line
 //! without offsets precedes the removal of a segment: the end offset stays, and the segments are unknown.
+//! The `first=` line after it has the highest base offset that the first segment can have then.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -20,6 +22,7 @@ use super::offset_checkpoint::Offsets;
 
 const VERSION: &str = "1";
 const NO_BOOT_ID: &str = "-";
+const FIRST: &str = "first=";
 
 /// The second line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub(crate) struct Header {
 pub(crate) struct Logs {
     pub ends: Offsets,
     pub segments: BTreeMap<TopicPartition, Vec<(Offset, u64)>>,
+    /// The highest base offset that a log's first segment can have. It is 0 for a log without a line.
+    pub max_first_segments: Offsets,
 }
 
 pub(crate) fn encode_header(header: &Header) -> String {
@@ -60,8 +65,9 @@ pub(crate) fn encode_log(
     line + "\n"
 }
 
-pub(crate) fn encode_changing_segments(partition: &TopicPartition) -> String {
-    format!("{} {}\n", partition.topic, partition.partition)
+pub(crate) fn encode_changing_segments(partition: &TopicPartition, max_first_segment: Offset) -> String {
+    let TopicPartition { topic, partition } = partition;
+    format!("{topic} {partition}\n{topic} {partition} {FIRST}{max_first_segment}\n")
 }
 
 /// `None` if the header is invalid. Lines that a power failure tore are skipped.
@@ -88,8 +94,15 @@ fn apply_line(line: &str, logs: &mut Logs) -> Option<()> {
     let mut words = line.split(' ');
     let topic = words.next().filter(|topic| topic.bytes().all(|byte| byte.is_ascii_graphic()))?;
     let partition = TopicPartition::new(topic, words.next()?.parse().ok()?);
-    let end: Option<Offset> = words.next().map(str::parse).transpose().ok()?;
-    let segments = words.map(pair).collect::<Option<_>>()?;
+    let third = words.next();
+    if let Some(first) = third.and_then(|word| word.strip_prefix(FIRST)) {
+        logs.max_first_segments.insert(partition, first.parse().ok()?);
+        return Some(());
+    }
+    let end: Option<Offset> = third.map(str::parse).transpose().ok()?;
+    let segments: Vec<(Offset, u64)> = words.map(pair).collect::<Option<_>>()?;
+    let first = segments.first().map(|it| it.0).or(end);
+    logs.max_first_segments.insert(partition.clone(), first.unwrap_or(Offset::MAX));
     logs.ends.extend(end.map(|end| (partition.clone(), end)));
     logs.segments.insert(partition, segments);
     Some(())

@@ -30,6 +30,7 @@ mod replay;
 mod retention;
 mod seams;
 mod stalls;
+mod start;
 mod state;
 mod swap;
 mod sync;
@@ -59,6 +60,7 @@ pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
 pub use repair::Patches;
 pub use retention::Removal;
+pub use start::Deletion;
 pub use tiered::{LocalSegment, StartState, Tiering};
 pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
@@ -190,6 +192,7 @@ pub struct Log {
     is_padded: AtomicBool,
     bookmarks: bookmarks::Bookmarks,
     purged: compaction::PurgedFile,
+    start: start::Start,
     /// Counts checkpoints, and is held during one.
     checkpoints: Mutex<u8>,
     /// Held by the one who syncs; the others wait for the result.
@@ -279,6 +282,7 @@ impl Log {
             checkpoints: Mutex::new(0),
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),
+            start: start::Start::default(),
             slow_until: AtomicU64::new(0),
             refusals: admission::Refusals::default(),
             producer_count: AtomicUsize::new(0),

@@ -36,6 +36,8 @@ impl Log {
         self.recorded_end.store(state.end.offset, Ordering::Relaxed);
         self.recorded_segments.store(state.segments.as_ptr().addr(), Ordering::Relaxed);
         self.home.first_recorded.store(state.segments.first().map_or(i64::MAX, |it| it.base_offset), Ordering::Relaxed);
+        let first = state.segments.first().map_or(state.end.offset, |it| it.base_offset);
+        self.home.max_first_segment.fetch_max(first, Ordering::Relaxed);
         let segments = state.segments.iter().enumerate().map(|(index, it)| (it.base_offset, state.size_of(index)));
         run_file::encode_log(self.partition(), state.end.offset, segments)
     }

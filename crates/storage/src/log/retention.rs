@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::Disk;
-use types::{Offset, TimestampMs, Uuid, canary};
+use types::{NO_EPOCH, Offset, TimestampMs, Uuid, canary};
 
-use super::Log;
 use super::state::LogState;
 use super::writer::{OpenLog, closed};
+use super::{Deletion, Log};
 use crate::error::StorageError;
 use crate::names;
 use crate::options::LogOptions;
@@ -66,12 +66,12 @@ impl Log {
             Arc::make_mut(&mut options).delete = false;
         }
         // Most logs have nothing to delete: that is seen without opening anything for writing.
-        if deletable(&self.state.load(), &options, now_ms)?.is_none() {
+        if deletable(&self.state.load(), &options, self.follows_leader(), now_ms)?.is_none() {
             return Ok(None);
         }
         self.with_writer(|open| {
             let state = self.state.load();
-            let Some(keep_from) = deletable(&state, &options, now_ms)? else { return Ok(None) };
+            let Some(keep_from) = deletable(&state, &options, self.follows_leader(), now_ms)? else { return Ok(None) };
             if keep_from >= state.end.offset && state.active().is_some_and(|active| active.size() > 0) {
                 self.roll_at(open, state.end.offset)?;
             }
@@ -82,7 +82,7 @@ impl Log {
     /// The offset before which [`Log::retain`] would delete the records, if the log had these options.
     pub fn expired_end(&self, options: &LogOptions, now_ms: TimestampMs) -> Result<Option<Offset>, StorageError> {
         let state = self.state.load();
-        if self.expires_locally(&state) { deletable(&state, options, now_ms) } else { Ok(None) }
+        if self.expires_locally(&state) { deletable(&state, options, false, now_ms) } else { Ok(None) }
     }
 
     /// Removes the closed segments that end at or before this offset, and moves the log's start there.
@@ -103,6 +103,7 @@ impl Log {
             self.home.sync_file(&next.name(names::SNAPSHOT))?;
         }
         self.home.sync_names()?;
+        self.home.announce_first_segment(state.segments[count].base_offset);
         self.move_start(open, state.segments[count].base_offset);
         // The names before the list: a sync in between would pass over segments that a loss of power brings back, perhaps with a torn end.
         let marked = state.segments[..count].iter().map(|segment| {
@@ -145,7 +146,11 @@ impl Log {
             let (log_start, log_end) = (state.log_start, state.high_watermark.offset);
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
-        self.advance_log_start(offset)?;
+        if offset > state.log_start {
+            let epoch = self.latest_epoch().unwrap_or(NO_EPOCH);
+            self.advance_log_start(offset)?;
+            self.note_deletion(Deletion { offset, epoch });
+        }
         Ok(self.log_start_offset())
     }
 
@@ -187,7 +192,12 @@ impl Log {
 
 /// The offset before which closed segments can go, `None` where none can. The active segment goes, too (after a roll), where all of
 /// it is too old or too much.
-fn deletable(state: &LogState, options: &LogOptions, now: TimestampMs) -> Result<Option<Offset>, StorageError> {
+fn deletable(
+    state: &LogState,
+    options: &LogOptions,
+    is_follower: bool,
+    now: TimestampMs,
+) -> Result<Option<Offset>, StorageError> {
     let total: u64 = (0..state.segments.len()).map(|index| state.size_of(index)).sum();
     let mut excess = match u64::try_from(options.retention_bytes) {
         Ok(allowed) if options.delete => total.saturating_sub(allowed),
@@ -203,6 +213,10 @@ fn deletable(state: &LogState, options: &LogOptions, now: TimestampMs) -> Result
         {
             break;
         }
+        // A follower's clock and its segment boundaries differ from the leader's, which may still serve these records.
+        if is_follower && end > state.log_start {
+            break;
+        }
         let before_start = next.is_some_and(|next| next <= state.log_start);
         let too_much = options.delete && excess >= size && excess > 0;
         if !before_start && !too_much && !is_too_old(segment, size, options, now)? {
@@ -215,7 +229,12 @@ fn deletable(state: &LogState, options: &LogOptions, now: TimestampMs) -> Result
 }
 
 /// Records without timestamps are as old as their file.
-fn is_too_old(segment: &Segment, size: u64, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
+pub(super) fn is_too_old(
+    segment: &Segment,
+    size: u64,
+    options: &LogOptions,
+    now: TimestampMs,
+) -> Result<bool, StorageError> {
     if !options.delete || options.retention_ms < 0 {
         return Ok(false);
     }

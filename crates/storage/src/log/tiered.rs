@@ -208,6 +208,7 @@ impl Log {
             epochs.truncate_end(offset);
             self.remove_all(open, log_start)?;
             self.home.sync_names()?;
+            self.home.announce_first_segment(offset);
             self.home.write(&name, &start.producers, true)?;
             self.home.write(names::EPOCHS, &epochs.encode(), true)?;
             // Nothing is published before the last step that a full disk can fail.
@@ -246,6 +247,7 @@ impl Log {
                 self.home.sync_file(&pair[1].name(names::SNAPSHOT))?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
                 self.home.sync_names()?;
+                self.home.announce_first_segment(pair[1].base_offset);
                 open.producers.snapshots.remove(&pair[0].base_offset);
                 let marked = pair[0].mark_deleted(false);
                 self.publish(|state, _| state.segments = state.segments[1..].into());

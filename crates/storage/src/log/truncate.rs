@@ -162,6 +162,7 @@ impl Log {
         self.synced.fetch_min(log_end - 1, Ordering::AcqRel);
         let before = self.recovery_point.fetch_min((log_end - 1).max(0), Ordering::AcqRel);
         self.promised.fetch_max(before, Ordering::AcqRel);
+        self.purged.cleaned_end.fetch_min(log_end, Ordering::Relaxed);
     }
 
     fn rebuild_producers(&self, open: &mut OpenLog, log_end: Offset) -> Result<(), StorageError> {
@@ -207,6 +208,7 @@ impl Log {
 
     fn begin_at(&self, open: &mut OpenLog, offset: Offset) -> Result<(), StorageError> {
         self.remove_all(open, offset)?;
+        self.home.announce_first_segment(offset);
         open.active = self.begin_segment(offset, |segments, segment| segments.push(segment))?;
         // What is gone must not come back once the recovery point is above it.
         self.home.sync_names()?;

@@ -26,6 +26,8 @@ pub(crate) struct Home {
     pub(crate) disk: Disk,
     /// The base offset of the first segment that `vltava-run` lists for the log; `i64::MAX` if it lists none.
     pub(crate) first_recorded: AtomicI64,
+    /// The highest base offset that the first segment can have, unless a file is lost.
+    pub(crate) max_first_segment: AtomicI64,
     /// `vltava-run` lists closed segments in a line that a power failure could still undo.
     pub(crate) has_unsynced_line: AtomicBool,
     place: RwLock<Place>,
@@ -54,6 +56,7 @@ impl Home {
             disk,
             partition,
             first_recorded: AtomicI64::new(i64::MAX),
+            max_first_segment: AtomicI64::new(0),
             has_unsynced_line: AtomicBool::new(false),
             place: RwLock::new(Place { path, health }),
             names_turn: Mutex::new(()),
@@ -187,13 +190,25 @@ impl Home {
         if let Some((base_offset, names::LOG)) = names::parse_file_name(name)
             && base_offset >= self.first_recorded.load(Ordering::Relaxed)
         {
-            let health = self.health();
-            health.run.append(|| {
-                self.first_recorded.store(i64::MAX, Ordering::Relaxed);
-                run_file::encode_changing_segments(&self.partition)
-            });
-            health.run.sync();
+            self.announce_change();
         }
+    }
+
+    /// Precedes a change of the first segment, so that the next start does not take it for a loss.
+    pub(crate) fn announce_first_segment(&self, base_offset: i64) {
+        let before = self.max_first_segment.swap(base_offset, Ordering::Relaxed);
+        if before != base_offset && *self.partition.topic != *types::CLUSTER_METADATA {
+            self.announce_change();
+        }
+    }
+
+    fn announce_change(&self) {
+        let health = self.health();
+        health.run.append(|| {
+            self.first_recorded.store(i64::MAX, Ordering::Relaxed);
+            run_file::encode_changing_segments(&self.partition, self.max_first_segment.load(Ordering::Relaxed))
+        });
+        health.run.sync();
     }
 
     /// Removes a file that need not exist.

@@ -3,7 +3,7 @@
 //! Behaviour: −1 means the high watermark; an offset beyond it or negative is OFFSET_OUT_OF_RANGE; one at or before the log
 //! start changes nothing. A topic whose cleanup policy is `compact` alone refuses with POLICY_VIOLATION. The answer carries
 //! the new low watermark, and is sent when the log starts are on the disk: what was deleted does not come back after a crash.
-//! It also waits until the followers in the ISR have moved their log starts, for at most the request's timeout.
+//! It also waits until the followers that could be elected have stored their log starts, for at most the request's timeout.
 //! Segments that hold nothing else go at once. Authorization: Delete on each topic.
 
 use std::sync::Arc;
@@ -99,7 +99,7 @@ fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
     }
     for partition in changed {
         node.directories.retain(partition.log(), node.clock.now_ms());
-        partition.waiters().wake();
+        partition.announce_log_start();
     }
     failed
 }

@@ -20,7 +20,7 @@ use super::fetch::{self, Found, Slices};
 use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use crate::node::Node;
-use crate::partition::{ChangedSlots, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
+use crate::partition::{ChangedSlots, LOG_START_TAG, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
 use crate::peers::SOFTWARE_NAME;
 use crate::quotas::Throttle;
 use crate::request::{Context, Outcome};
@@ -56,6 +56,7 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let min_bytes = request.min_bytes.max(0) as usize;
     let (max_wait, is_full) = (tasks::millis(request.max_wait_ms).min(fetch::LONGEST_WAIT), request.session_epoch <= 0);
     session.download_bytes = download_offer(node, follower, &request);
+    session.matches_log_starts |= request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOG_START_TAG);
     drop(request);
 
     let (arrivals, began) = (context.session.arrivals(), tasks::now());
@@ -171,12 +172,13 @@ fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
 
 fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch, max_bytes: u32) -> Pass {
     let mut download = session.download_bytes;
+    let matches_log_starts = session.matches_log_starts;
     let _whole_objects = download.map(|_| node.broker().partitions.activity().uploads.releasing.read());
     session.take_changes();
     let (mut pass, changed) = (Pass::default(), session.changed.clone());
     session.each_active(|slot| {
         let room = max_bytes.saturating_sub(pass.bytes as u32).min(slot.wanted.max_bytes.max(0) as u32);
-        let read = check(node, slot, &changed, fetch).and_then(|_| {
+        let read = check(node, slot, &changed, fetch, matches_log_starts).and_then(|_| {
             let partition = &slot.subscription.as_ref().ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
             let is_throttled = is_throttled(partition, fetch.node);
             let (epoch, offset) = (slot.wanted.current_leader_epoch, slot.wanted.fetch_offset);
@@ -219,7 +221,13 @@ fn has_references(slot: &Slot) -> bool {
 }
 
 /// Finds the slot's partition and passes the follower's position to it, once for each request.
-fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &FollowerFetch) -> Result<bool, ReadError> {
+fn check(
+    node: &Node,
+    slot: &mut Slot,
+    changed: &Arc<ChangedSlots>,
+    fetch: &FollowerFetch,
+    matches_log_starts: bool,
+) -> Result<bool, ReadError> {
     if let Some(checked) = slot.checked {
         return checked;
     }
@@ -236,8 +244,15 @@ fn check(node: &Node, slot: &mut Slot, changed: &Arc<ChangedSlots>, fetch: &Foll
         }
     };
     let wanted = &slot.wanted;
-    let fetch = FollowerFetch { offset: wanted.fetch_offset, log_start: wanted.log_start_offset, ..*fetch };
     let partition = &slot.subscription.insert(subscription).partition;
+    // The controller would reject it, and meanwhile the high watermark would wait for it.
+    let is_unwanted =
+        node.fitness.is_stopped(fetch.node) && partition.replicas().is_some_and(|it| it.in_sync >= it.required);
+    // With another start, the follower lacks records or still has deleted ones.
+    let is_different = matches_log_starts && wanted.log_start_offset != partition.log_start();
+    let is_eligible = fetch.is_eligible && !is_unwanted && !is_different;
+    let fetch =
+        FollowerFetch { offset: wanted.fetch_offset, log_start: wanted.log_start_offset, is_eligible, ..*fetch };
     *slot.checked.insert(partition.follower_fetched(&fetch, wanted.current_leader_epoch, wanted.last_fetched_epoch))
 }
 
@@ -254,9 +269,11 @@ fn respond(
     session.each_active(|slot| {
         let Some(found) = results.next() else { return };
         let mut is_news = true;
+        let mut has_new_start = false;
         if let Found::Data(read) = &found {
             let marks = (read.high_watermark, read.log_start_offset);
             let has_records = read.slice.is_some() || has_references(slot);
+            has_new_start = slot.sent.1 != read.log_start_offset;
             is_news = std::mem::replace(&mut slot.sent, marks) != marks || has_records || is_full;
             let has_all =
                 slot.subscription.as_ref().is_some_and(|it| it.partition.log_end() == slot.wanted.fetch_offset);
@@ -273,11 +290,16 @@ fn respond(
         if is_news {
             // Read after the records: compaction raises it before it replaces a segment.
             let sending = slot.subscription.as_ref().filter(|_| found.length() > 0);
-            let purged = sending.and_then(|it| it.partition.purged_above(slot.wanted.fetch_offset));
+            let purged = sending.and_then(|it| it.partition.purged_field(slot.wanted.fetch_offset));
+            let start =
+                slot.subscription.as_ref().filter(|_| has_new_start).map(|it| it.partition.explained_log_start());
             let referral = slot.referral.take().filter(|_| matches!(found, Found::Data(_)));
             let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
-            if let Some(offset) = purged {
-                response.unknown_tags.push(PURGED_OFFSET_TAG, offset.to_be_bytes().to_vec().into());
+            if let Some(purged) = purged {
+                response.unknown_tags.push(PURGED_OFFSET_TAG, purged);
+            }
+            if let Some(start) = start.filter(|it| it.deletion.is_some()) {
+                response.unknown_tags.push(LOG_START_TAG, start.encode());
             }
             if let Some(referral) = referral {
                 response.unknown_tags.push(REFERRAL_TAG, referral.encode());

@@ -2,12 +2,14 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
+use std::sync::Arc;
+
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::{ReplicaQuery, ReplicaReport};
 
-use crate::partition::{Durability, Partition};
+use crate::partition::{Durability, LOG_START_TAG, LogStart, Partition};
 use crate::request::Context;
 use crate::scrub::READ_BYTES;
 use crate::tasks;
@@ -20,12 +22,28 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
     let Some(partition) = topic.and_then(|topic| topic.partition(request.partition)) else {
         return failed(ErrorCode::NotLeaderOrFollower);
     };
+    if let Some(start) = LogStart::decode(&request.unknown_tags) {
+        return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
+    }
     let durability = Durability::named(context.node.settings.get_str("vltava.durability"));
     let result = tasks::blocking(move || match request.start_offset {
         ..0 => progress(&partition, durability),
         _ => read(&partition, &request),
     });
     result.await.map_or(failed(ErrorCode::KafkaStorageError), |it| it.unwrap_or_else(|error| failed(error.code())))
+}
+
+async fn adopt_log_start(
+    context: &Context,
+    partition: Arc<Partition>,
+    start: LogStart,
+) -> Result<ReplicaReport, ErrorCode> {
+    let directory = context.node.directories.at(partition.directory()).ok_or(ErrorCode::KafkaStorageError)?.clone();
+    let adopt = move || partition.adopt_log_start(&directory, start).map(|()| partition.explained_log_start());
+    let own = tasks::blocking(adopt).await.map_err(|_| ErrorCode::KafkaStorageError)??;
+    let mut report = ReplicaReport::default();
+    report.unknown_tags.push(LOG_START_TAG, own.encode());
+    Ok(report)
 }
 
 fn failed(code: ErrorCode) -> ReplicaReport {

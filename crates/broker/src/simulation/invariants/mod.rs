@@ -22,6 +22,7 @@
 //! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
 //! | P12 | a leader that was replaced takes no write with `acks=1` for longer than its lease |
+//! | P13 | without faults all members of the ISR have the same log start offset and the same records |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
 //! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.
@@ -30,6 +31,7 @@ mod committed;
 mod lease;
 mod quorum;
 mod replicas;
+mod same_records;
 
 use std::collections::BTreeSet;
 
@@ -45,6 +47,7 @@ pub(super) struct Invariants {
     leases: lease::Leases,
     quorum: quorum::Quorum,
     replicas: replicas::Replicas,
+    same_records: same_records::SameRecords,
 }
 
 impl Invariants {
@@ -53,6 +56,7 @@ impl Invariants {
             leases: lease::Leases::default(),
             quorum: quorum::Quorum::new(history.clone()),
             replicas: replicas::Replicas::new(history, is_synced),
+            same_records: same_records::SameRecords::default(),
         }
     }
 
@@ -63,6 +67,11 @@ impl Invariants {
         self.quorum.check_snapshots(id, &machines[id as usize - 1].simulated);
         self.replicas.check(machines, node, has_new_image);
         self.leases.check(node);
+    }
+
+    /// Checks a cluster that has settled.
+    pub(super) fn check_settled(&mut self, machines: &[Machine]) {
+        self.same_records.check(machines, &self.replicas.corrupt);
     }
 
     /// A node gets an empty disk, which makes it another replica of the metadata log.
@@ -120,6 +129,11 @@ fn unsettled_partition(nodes: &[&Node], image: &ClusterImage, are_logs_compared:
             let ends: Vec<_> = partition.replicas.iter().map(|&id| replica(id).map(|it| it.log_end())).collect();
             if are_logs_compared && ends.iter().any(|end| end.is_none() || *end != committed) {
                 return Some(format!("P11: the logs of {}-{number} end at {ends:?}, not at {committed:?}", topic.name));
+            }
+            let starts: BTreeSet<_> =
+                partition.replicas.iter().map(|&id| replica(id).map(|it| it.log_start())).collect();
+            if are_logs_compared && starts.len() > 1 {
+                return Some(format!("P13: the logs of {}-{number} start at {starts:?}", topic.name));
             }
         }
     }

@@ -1,6 +1,7 @@
 //! How dirty a log is, and which part of it may be cleaned now.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use types::{Offset, TimestampMs};
 
@@ -55,6 +56,7 @@ impl Log {
         let (true, Some(active)) = (options.compact && !self.is_tiered(), state.active()) else { return Ok(None) };
         let fits = |offset: &Offset| (state.log_start..=state.end.offset).contains(offset);
         let known = cleaned_to.filter(fits);
+        self.purged.cleaned_end.store(known.unwrap_or(0), Ordering::Relaxed);
         let first_dirty = known.unwrap_or(state.log_start);
         let dirty = dirty_segments(&state, first_dirty);
         let mut limit = state.last_stable.offset.min(active.base_offset);

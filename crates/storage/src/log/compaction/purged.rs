@@ -1,7 +1,8 @@
 //! `vltava-purged-offset`: the offset below which compaction has removed tombstones or transaction markers.
 //!
 //! A follower whose log ends below its leader's purged offset may have a value whose tombstone it can no longer fetch.
-//! The file has one line with the offset and a leader epoch. Apache Kafka ignores it.
+//! The file has one line with the offset and a leader epoch. In a copied log, the offset up to which its sources were
+//! compacted follows. Apache Kafka ignores the file.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -19,12 +20,29 @@ pub struct Purged {
     pub offset: Offset,
     /// The leader epoch in which this replica started an empty log and took over the leader's offset, or -1.
     pub copied_in: LeaderEpoch,
+    /// No copied value has a tombstone below this offset, so the copy can continue from any log that is purged up to here.
+    pub cleaned: Offset,
 }
 
 impl Purged {
+    /// The state of a log that is not a copy.
+    pub fn own(offset: Offset) -> Purged {
+        Purged { offset, copied_in: NO_EPOCH, cleaned: 0 }
+    }
+
     fn decode(content: &[u8]) -> Option<Purged> {
-        let (offset, epoch) = std::str::from_utf8(content).ok()?.strip_suffix('\n')?.split_once(' ')?;
-        Some(Purged { offset: offset.parse().ok().filter(|offset| *offset >= 0)?, copied_in: epoch.parse().ok()? })
+        let mut words = std::str::from_utf8(content).ok()?.strip_suffix('\n')?.split(' ');
+        let offset = words.next()?.parse().ok().filter(|offset| *offset >= 0)?;
+        let copied_in = words.next()?.parse().ok()?;
+        let cleaned = words.next().map_or(Ok(0), str::parse).ok()?;
+        words.next().is_none().then_some(Purged { offset, copied_in, cleaned })
+    }
+
+    fn encode(&self) -> String {
+        match *self {
+            Purged { offset, copied_in, cleaned: 0 } => format!("{offset} {copied_in}\n"),
+            Purged { offset, copied_in, cleaned } => format!("{offset} {copied_in} {cleaned}\n"),
+        }
     }
 }
 
@@ -34,11 +52,13 @@ pub(in crate::log) struct PurgedFile {
     content: Mutex<Option<Purged>>,
     /// A copy for fetches; -1 until the file is read.
     offset: AtomicI64,
+    /// Where the last compaction ended, as far as the cleaner has looked at this log.
+    pub(in crate::log) cleaned_end: AtomicI64,
 }
 
 impl Default for PurgedFile {
     fn default() -> PurgedFile {
-        PurgedFile { content: Mutex::default(), offset: AtomicI64::new(-1) }
+        PurgedFile { content: Mutex::default(), offset: AtomicI64::new(-1), cleaned_end: AtomicI64::new(0) }
     }
 }
 
@@ -51,6 +71,11 @@ impl Log {
         }
     }
 
+    /// No value in this log has a later record of its key below this offset.
+    pub fn cleaned_end(&self) -> Offset {
+        self.purged.cleaned_end.load(Ordering::Relaxed)
+    }
+
     /// The purged offset and its origin.
     pub fn purged(&self) -> Result<Purged, StorageError> {
         let mut content = self.purged.content.lock();
@@ -58,10 +83,9 @@ impl Log {
             return Ok(purged);
         }
         let purged = match self.home.read_if_there(names::PURGED)? {
-            None => Purged { offset: 0, copied_in: NO_EPOCH },
+            None => Purged::own(0),
             // If the file is corrupt, anything that compaction can reach may be missing.
-            Some(bytes) => Purged::decode(&bytes)
-                .unwrap_or(Purged { offset: self.closed_end().min(self.high_watermark()), copied_in: NO_EPOCH }),
+            Some(bytes) => Purged::decode(&bytes).unwrap_or(Purged::own(self.closed_end().min(self.high_watermark()))),
         };
         self.purged.offset.store(purged.offset, Ordering::SeqCst);
         Ok(*content.insert(purged))
@@ -74,7 +98,7 @@ impl Log {
             let mut purged = before;
             change(&mut purged);
             if purged != before {
-                self.home.write(names::PURGED, format!("{} {}\n", purged.offset, purged.copied_in).as_bytes(), true)?;
+                self.home.write(names::PURGED, purged.encode().as_bytes(), true)?;
                 *self.purged.content.lock() = Some(purged);
                 self.purged.offset.store(purged.offset, Ordering::SeqCst);
             }

@@ -10,6 +10,7 @@ use wire::log_alerts::{Alert, Partition as Named};
 use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
 
 use crate::node::Node;
+use crate::partition::LaterStart;
 use crate::request::Context;
 use crate::tasks;
 
@@ -72,6 +73,7 @@ fn find_strays(node: &Node) -> Found {
         let kind = match stray.truncation {
             Some(Truncation::Committed) => "truncated-committed",
             Some(Truncation::Unconfirmed) => "truncated-unconfirmed",
+            Some(Truncation::AfterOutage) => "truncated-after-outage",
             Some(Truncation::Refetched) | None => "stray-log",
         };
         found.entry((kind, NO_NODE)).or_default().push((stray.partition, stray.path.display().to_string()));
@@ -97,6 +99,9 @@ fn examine_logs(node: &Node) -> (Found, bool) {
         let name = partition.log().partition();
         if partition.is_damaged() {
             add("corrupt-log", NO_NODE, name, partition.log().path().display().to_string());
+        }
+        if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
+            add("missing-records", NO_NODE, name, partition.log().path().display().to_string());
         }
         for broker in crate::compaction::awaited(&image, partition) {
             add("compaction-waits", broker, name, String::new());

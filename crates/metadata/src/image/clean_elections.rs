@@ -1,0 +1,62 @@
+//! Which elections certainly kept every committed record. After those, a follower truncates without keeping a copy.
+//!
+//! A leader from the live ISR has all committed records, under any controller. After an outage, only a replica that
+//! has run ever since or was shut down cleanly is certain to, and a tagged field of the election's record says so.
+//! A snapshot keeps [`Partition::clean_since`] in the same field. Kafka skips both.
+
+use records::{PartitionChangeRecord, PartitionRecord};
+use types::{LeaderEpoch, NO_NODE};
+
+use super::{NO_LEADER_CHANGE, Partition};
+
+/// Empty in a PartitionChangeRecord, and an int32 in a PartitionRecord.
+const TAG: u32 = 10_047;
+
+/// The record elects a replica that is known to have all committed records.
+pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
+    record.unknown_tags.push(TAG, Default::default());
+}
+
+/// Could the leader that this record elects lack committed records?
+pub(super) fn is_doubtful(before: &Partition, record: &PartitionChangeRecord) -> bool {
+    let is_from_isr = before.has_leader() && before.isr.contains(&record.leader);
+    let is_complete = record.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == TAG);
+    ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !is_complete
+}
+
+/// Without the field, nothing is known about the earlier elections.
+pub(super) fn read(record: &PartitionRecord) -> LeaderEpoch {
+    let field = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG);
+    field.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(record.leader_epoch, i32::from_be_bytes)
+}
+
+pub(super) fn write(partition: &Partition, mut record: PartitionRecord) -> PartitionRecord {
+    if partition.clean_since != partition.leader_epoch {
+        record.unknown_tags.push(TAG, partition.clean_since.to_be_bytes().to_vec().into());
+    }
+    record
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_elections_outside_the_live_isr_are_doubtful() {
+        let record = PartitionRecord { replicas: vec![1, 2, 3], isr: vec![1, 2], leader: 1, ..Default::default() };
+        let mut partition = Partition::from_record(&PartitionRecord { leader_epoch: 0, ..record });
+        for (leader, is_complete, expected) in
+            [(2, false, 0), (-1, false, 0), (1, true, 0), (-1, false, 0), (1, false, 5), (2, false, 5), (3, false, 7)]
+        {
+            let mut change = PartitionChangeRecord { leader, ..Default::default() };
+            if is_complete {
+                mark_complete(&mut change);
+            }
+            partition = partition.changed(&change);
+            assert_eq!(partition.clean_since, expected, "epoch {}", partition.leader_epoch);
+            let plain = PartitionRecord { leader_epoch: partition.leader_epoch, ..Default::default() };
+            assert_eq!(read(&plain), partition.leader_epoch, "a snapshot of Apache Kafka");
+            assert_eq!(read(&write(&partition, plain)), expected);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Stores the starts of single logs, and the deletions behind them (`log/start.rs`).
+
+use std::io;
+use std::sync::Arc;
+
+use types::TopicPartition;
+
+use super::LogDirectory;
+use crate::error::StorageError;
+use crate::format::deletions::{self, Deletions};
+use crate::log::Log;
+use crate::names;
+
+impl LogDirectory {
+    /// Makes the log start offsets of these logs durable, and leaves the lines of all others as they are.
+    pub fn store_log_starts(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        self.store_deletions(logs.iter().map(Arc::as_ref).filter(|log| self.has(log)))?;
+        self.edit(names::LOG_STARTS, |offsets| {
+            let mut kept = self.kept.lock();
+            let mut has_changed = false;
+            for log in logs.iter().filter(|log| self.has(log)) {
+                let start = log.log_start_offset();
+                kept.entry(names::LOG_STARTS).or_default().insert(log.partition().clone(), start);
+                has_changed |= offsets.insert(log.partition().clone(), start).unwrap_or(0) != start;
+            }
+            has_changed
+        })
+    }
+
+    pub(super) fn store_deletions<'l>(&self, logs: impl Iterator<Item = &'l Log>) -> Result<(), StorageError> {
+        let mut logs = logs.filter(|log| log.deletion().is_some()).peekable();
+        if logs.peek().is_none() {
+            return Ok(());
+        }
+        self.edit_deletions(|all| {
+            all.extend(logs.filter_map(|log| Some((log.partition().clone(), (log.topic_id(), log.deletion()?)))));
+        })
+    }
+
+    pub(super) fn forget_deletions(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+        self.edit_deletions(|all| {
+            for partition in partitions {
+                all.remove(partition);
+            }
+        })
+    }
+
+    /// Without its line, a log that starts later than its leader's is fetched again.
+    pub(super) fn load_deletions(&self, logs: &[Arc<Log>]) {
+        let all = self.read_deletions().unwrap_or_default();
+        for log in logs {
+            if let Some((_, deletion)) = all.get(log.partition()).filter(|(id, _)| *id == log.topic_id()) {
+                log.note_deletion(*deletion);
+            }
+        }
+    }
+
+    fn edit_deletions(&self, change: impl FnOnce(&mut Deletions)) -> Result<(), StorageError> {
+        self.health.check()?;
+        let _written = self.written.lock();
+        let before = self.read_deletions()?;
+        let mut all = before.clone();
+        change(&mut all);
+        if all == before {
+            return Ok(());
+        }
+        self.write_durably(&self.path.join(names::DELETIONS), &deletions::encode(&all))
+    }
+
+    fn read_deletions(&self) -> Result<Deletions, StorageError> {
+        let path = self.path.join(names::DELETIONS);
+        match self.disk.read(&path) {
+            Ok(content) => Ok(deletions::decode(&content)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Deletions::new()),
+            Err(error) => Err(self.failed("read", &path, error)),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Why a log starts where it does.
+//!
+//! Retention, DeleteRecords and a lost file all leave a log that starts later. Replicas must tell them apart: a deletion
+//! must reach every replica, and a loss must reach none.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use types::{LeaderEpoch, Offset, TimestampMs};
+
+use super::Log;
+use super::retention::is_too_old;
+use crate::error::StorageError;
+use crate::segment::{Headers, Step};
+
+/// A leader's deletion of records that retention would keep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deletion {
+    /// The records before this offset are deleted.
+    pub offset: Offset,
+    /// None of them had a higher leader epoch. After an unclean election, newer records can have the same offsets.
+    pub epoch: LeaderEpoch,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Start {
+    deletion: Mutex<Option<Deletion>>,
+    follows_leader: AtomicBool,
+}
+
+impl Log {
+    /// The furthest deletion that this log has applied.
+    pub fn deletion(&self) -> Option<Deletion> {
+        let deletion = *self.start.deletion.lock();
+        // A truncation can have lowered the log start.
+        deletion.filter(|it| it.offset <= self.log_start_offset())
+    }
+
+    /// Remembers a deletion that the log start has reached. Returns whether it is new.
+    pub fn note_deletion(&self, deletion: Deletion) -> bool {
+        let log_start = self.log_start_offset();
+        let mut known = self.start.deletion.lock();
+        let is_known = known.is_some_and(|it| (deletion.offset..=log_start).contains(&it.offset));
+        let is_new = deletion.offset <= log_start && !is_known;
+        if is_new {
+            *known = Some(deletion);
+        }
+        is_new
+    }
+
+    /// While this is set, [`Log::retain`] deletes nothing above the log start.
+    pub fn set_follows_leader(&self, follows: bool) {
+        self.start.follows_leader.store(follows, Ordering::Relaxed);
+    }
+
+    pub(super) fn follows_leader(&self) -> bool {
+        self.start.follows_leader.load(Ordering::Relaxed)
+    }
+
+    /// Could retention delete every record before this offset, if a segment ended there?
+    pub fn has_expired_before(&self, offset: Offset, now_ms: TimestampMs) -> Result<bool, StorageError> {
+        let (state, options) = (self.state.load(), self.options.load_full());
+        if !self.expires_locally(&state) {
+            return Ok(false);
+        }
+        if let Some(allowed) = u64::try_from(options.retention_bytes).ok().filter(|_| options.delete) {
+            let mut later_bytes = 0;
+            self.each_slice_from(offset, |_, slice| {
+                later_bytes += u64::from(slice.length);
+                Ok(())
+            })?;
+            if later_bytes >= allowed {
+                return Ok(true);
+            }
+        }
+        let is_expired = |timestamp: TimestampMs| {
+            options.delete && timestamp >= 0 && (0..now_ms.saturating_sub(timestamp)).contains(&options.retention_ms)
+        };
+        let segments = state.segments.iter().enumerate().skip(state.floor(state.log_start).unwrap_or(0));
+        for (index, segment) in segments.take_while(|(_, segment)| segment.base_offset < offset) {
+            let size = state.size_of(index);
+            if is_too_old(segment, size, &options, now_ms)? {
+                continue;
+            }
+            let position = segment.position_before(state.log_start.max(segment.base_offset))?;
+            let mut headers = Headers::new(segment.file()?, position, size);
+            loop {
+                match headers.next().map_err(|error| segment.failed("read", error))? {
+                    Step::Batch(_, header) if header.base_offset() >= offset => break,
+                    Step::Batch(_, header) if header.last_offset() < state.log_start || header.count() == 0 => {}
+                    Step::Batch(_, header) if is_expired(header.max_timestamp()) => {}
+                    Step::Batch(..) => return Ok(false),
+                    Step::End => break,
+                    Step::Broken(position, reason) => return Err(segment.damaged(position, reason)),
+                }
+            }
+        }
+        Ok(true)
+    }
+}
