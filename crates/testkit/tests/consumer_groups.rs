@@ -48,6 +48,19 @@ async fn a_member_is_given_partitions_by_topic_id_and_is_described() {
     let described = client.ask(1, &asked).await.groups;
     assert_eq!(described[0].group_state.as_str(), "Stable");
     assert_eq!(described[0].members[0].assignment.topic_partitions[0].topic_name.as_str(), "t");
+    assert_eq!(described[0].members[0].subscribed_topic_regex.as_deref(), Some(""));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offset_fetch_lists_unknown_topic_ids_last() {
+    use wire::offset_fetch_request::{Group, GroupTopic};
+    let (_broker, mut client) = broker_with_topic().await;
+    let (unknown, known) = (Uuid::from_random([7; 16]), topic_id(&mut client).await);
+    let topic = |topic_id| GroupTopic { topic_id, partition_indexes: vec![0], ..Default::default() };
+    let group = Group { group_id: "g".into(), topics: Some(vec![topic(unknown), topic(known)]), ..Default::default() };
+    let response = client.ask(10, &wire::OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
+    let topics = response.groups[0].topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code));
+    assert_eq!(Vec::from_iter(topics), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,6 +104,10 @@ async fn streams_member_gets_internal_topics_and_tasks_and_is_described() {
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     }
     assert_eq!(response.active_tasks.expect("tasks")[0].partitions, [0, 1, 2]);
+    assert_eq!(response.task_offset_interval_ms, 60_000);
+    let failed = client.ask(1, &wire::StreamsGroupHeartbeatRequest { group_id: Str::EMPTY, ..join }).await;
+    assert_eq!(failed.error_code, ErrorCode::InvalidRequest.code());
+    assert_eq!((failed.task_offset_interval_ms, failed.acceptable_recovery_lag_long), (0, -1));
 
     let request = wire::StreamsGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
     let group = client.ask(0, &request).await.groups.remove(0);

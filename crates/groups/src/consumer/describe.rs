@@ -45,7 +45,7 @@ pub struct ConsumerMemberDescription {
     pub member_id: Str,
     /// What it said.
     pub member: ConsumerMember,
-    /// What it has.
+    /// Its partitions, including those that it has not revoked yet.
     pub assigned: Partitions,
     /// What it shall have.
     pub target: Partitions,
@@ -89,7 +89,7 @@ impl Turn<'_> {
         let members = group.members().map(|(id, member)| ConsumerMemberDescription {
             member_id: id.clone(),
             member: member.clone(),
-            assigned: partitions_of(&member.assigned),
+            assigned: owned_partitions(member),
             target: group.target(id).cloned().unwrap_or_default(),
         });
         ConsumerGroupDescription {
@@ -103,4 +103,13 @@ impl Turn<'_> {
             members: members.collect(),
         }
     }
+}
+
+/// A member is responsible for a partition until it has confirmed the revocation.
+fn owned_partitions(member: &ConsumerMember) -> Partitions {
+    let mut owned = partitions_of(&member.assigned);
+    for (topic, numbers) in &member.revoking {
+        owned.entry(*topic).or_default().extend(numbers.keys());
+    }
+    owned
 }

@@ -266,6 +266,11 @@ impl Turn<'_> {
                     (*draft, matches_others) = (tried, are_others);
                 }
             }
+            // As in Kafka, a member's first pattern starts no rebalance if it is new to the group and matches no topic.
+            let matches_nothing = || draft.group().regex(pattern).is_some_and(|resolved| resolved.topics.is_empty());
+            if old.is_none() && resolved_ms.is_none() && matches_nothing() {
+                return Ok((change.before.topics != change.after.topics, false));
+            }
         }
         Ok((change.before.topics != change.after.topics, old != new || matches_others))
     }

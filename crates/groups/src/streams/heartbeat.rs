@@ -91,6 +91,14 @@ impl Turn<'_> {
             is_delayed,
         };
         let response = outcome.response(&before.assignment, &options, self.now);
+        for gone in replaced.iter().chain(&predecessor) {
+            living.delivered_with.remove(gone);
+        }
+        if response.tasks.is_some() && response.member_epoch != request.member_epoch {
+            living.delivered_with.insert(member_id, response.member_epoch);
+        } else if response.tasks.is_some() {
+            living.delivered_with.remove(&member_id);
+        }
         self.soft.streams.insert(group_id, living);
         Ok(response)
     }

@@ -63,6 +63,8 @@ impl Turn<'_> {
         self.cancel_streams_timers(&group_id, member_id);
         if is_empty {
             self.soft.streams.remove(&group_id);
+        } else if let Some(living) = self.soft.streams.get_mut(&group_id) {
+            living.delivered_with.remove(member_id);
         }
         Ok(())
     }

@@ -95,11 +95,14 @@ impl Outcome<'_> {
         let (request, assignment) = (self.request, &self.member.assignment);
         let joins = request.member_epoch == JOINS;
         // A member that reports other tasks or an old epoch may have missed a response.
+        let has_tasks = self.living.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
         let sends_tasks = joins
             || assignment.tasks != before.tasks
             || request.member_epoch != before.epoch
-            || request.owned.as_ref().is_some_and(|owned| *owned != assignment.tasks);
+            || (!has_tasks && request.owned.as_ref().is_some_and(|owned| *owned != assignment.tasks));
         let endpoint_epoch = self.group.endpoint_epoch();
+        // Epoch 0 means that no member has an endpoint.
+        let sends_endpoints = request.endpoint_epoch != endpoint_epoch || (joins && endpoint_epoch != 0);
         StreamsHeartbeatAnswer {
             member_id: request.member_id.clone(),
             member_epoch: assignment.epoch,
@@ -107,7 +110,7 @@ impl Outcome<'_> {
             statuses: self.statuses(),
             tasks: sends_tasks.then(|| assignment.tasks.clone()),
             endpoint_epoch,
-            endpoints: (joins || request.endpoint_epoch != endpoint_epoch).then(|| self.endpoints()),
+            endpoints: sends_endpoints.then(|| self.endpoints()),
             missing_topics: self.planned.result.as_ref().map(|plan| plan.missing_topics.clone()).unwrap_or_default(),
             ..Default::default()
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use machine::SharedMap;
 use types::{ErrorCode, Str};
 
 use super::group::{Basis, StreamsGroup};
@@ -25,6 +26,9 @@ pub(crate) struct LivingStreams {
     pub(super) delayed_until: Duration,
     /// Members get a short heartbeat interval until then.
     pub(super) eager_until: Duration,
+    /// By member, the epoch that came in one response with its current tasks. A member that sends this epoch cannot
+    /// have missed them.
+    pub(super) delivered_with: SharedMap<Str, i32>,
 }
 
 /// A copy of a group to which the records of the current decision are applied at once.

@@ -25,6 +25,17 @@ fn a_pattern_stands_for_the_topics_that_it_matches_whole() {
 }
 
 #[test]
+fn pattern_raises_the_epoch_only_when_it_matches_a_topic() {
+    let mut on = Coordinated::with_topics(&[("t", 1)]);
+    let mut a = reader("a", "logs-.*");
+    settle(&mut on, &mut [&mut a]);
+    assert_eq!((a.epoch, a.count()), (1, 0));
+    on.set_topic("logs-a", 3);
+    settle(&mut on, &mut [&mut a]);
+    assert_eq!((a.epoch, a.count()), (2, 3));
+}
+
+#[test]
 fn topics_that_the_member_may_not_describe_are_left_out() {
     let mut on = Coordinated::with_topics(&[("logs-a", 2), ("logs-secret", 1)]);
     let a = reader("a", "logs-.*");

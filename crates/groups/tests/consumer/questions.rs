@@ -56,6 +56,22 @@ fn a_description_shows_what_members_have_and_shall_have() {
 }
 
 #[test]
+fn description_includes_partitions_until_their_revocation_is_confirmed() {
+    let mut on = Coordinated::with_topics(&[("t", 4)]);
+    let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
+    a.beat(&mut on);
+    b.beat(&mut on);
+    let topic = on.id("t");
+    for count in [4, 2] {
+        a.beat(&mut on);
+        let command = Command::DescribeConsumers(DescribeConsumerGroups { group_ids: vec!["g".into()] });
+        let Answer::DescribeConsumers(groups) = on.told(command) else { panic!("not described") };
+        let member = &groups[0].members[0];
+        assert_eq!((member.member.assigned[&topic].len(), member.assigned[&topic].len()), (2, count));
+    }
+}
+
+#[test]
 fn the_classic_question_does_not_see_it() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     Client::new("a", &["t"]).beat(&mut on);

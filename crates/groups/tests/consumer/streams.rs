@@ -201,6 +201,27 @@ fn shutdown_request_lasts_until_the_group_is_empty() {
 }
 
 #[test]
+fn unchanged_tasks_are_repeated_only_if_the_member_may_have_missed_them() {
+    let mut it = cluster(options());
+    let none = || tasks(&[], &[]);
+    assert_eq!(step(&mut it, join("a")), (2, tasks(&[0, 1], &[])));
+    assert_eq!(step(&mut it, beat("a", 2, none())), (2, None), "they came with its epoch");
+    assert_eq!(step(&mut it, join("b")), (3, none()));
+    step(&mut it, beat("a", 2, tasks(&[0], &[])));
+    for _ in 0..2 {
+        assert_eq!(step(&mut it, beat("b", 3, none())), (3, tasks(&[1], &[])), "they came later in its epoch");
+    }
+}
+
+#[test]
+fn group_without_endpoints_sends_none_to_a_member_that_has_none() {
+    let mut it = cluster(options());
+    let answer = send(&mut it, join("a"));
+    assert_eq!((answer.endpoint_epoch, answer.endpoints), (0, None));
+    assert!(send(&mut it, StreamsHeartbeat { endpoint_epoch: -1, ..join("a") }).endpoints.is_some());
+}
+
+#[test]
 fn endpoints_are_sent_until_the_member_has_them() {
     let mut it = cluster(options());
     let answer = send(&mut it, StreamsHeartbeat { endpoint: Some(("host".into(), 80)), ..join("a") });

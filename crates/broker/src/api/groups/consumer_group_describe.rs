@@ -95,7 +95,7 @@ fn member_of(context: &Context, described: ConsumerMemberDescription) -> Member 
         client_id: member.client_id,
         client_host: member.client_host,
         subscribed_topic_names: member.topics.into_iter().collect(),
-        subscribed_topic_regex: member.regex.filter(|regex| !regex.is_empty()),
+        subscribed_topic_regex: Some(member.regex.unwrap_or_default()),
         assignment: Assignment { topic_partitions: assigned.collect(), ..Assignment::default() },
         target_assignment: TargetAssignment { topic_partitions: target.collect(), ..TargetAssignment::default() },
         member_type: if member.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },

@@ -1,6 +1,7 @@
 //! OffsetFetch (9), versions 1–10: the committed offsets of groups.
 //!
 //! Behaviour: `null` topics mean all (from version 2); a partition without a commit has offset −1. What is named twice is told once.
+//! Unknown topic ids and denied topics come last in their group, as in Kafka.
 //! Version notes: 2+ an error for the whole; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
 //! Authorization: Describe on each group, Describe on each topic; topics that may not be seen are left out of "all".
 
@@ -111,16 +112,19 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
         return refused(group_id, ErrorCode::GroupAuthorizationFailed);
     }
     let all = group.topics.is_none();
-    let mut order = Vec::new();
     if let Some(mut topics) = group.topics.take() {
         let mut seen = Seen::default();
         for topic in &mut topics {
             let seen = seen.of((topic.name.clone(), topic.topic_id));
             topic.partitions.retain(|number| seen.insert(*number));
         }
-        let (visible, hidden) = visible(context, topics, &mut order);
+        let (visible, hidden) = visible(context, topics);
         group.topics = Some(visible);
-        return merged(context, group, require_stable, hidden, order).await;
+        let mut fetched = ask_one(context, group, require_stable).await;
+        if fetched.error.is_none() {
+            fetched.topics.extend(hidden);
+        }
+        return fetched;
     }
     let mut fetched = ask_one(context, group, require_stable).await;
     if all {
@@ -130,13 +134,8 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
     fetched
 }
 
-/// Where each topic of the request stands: seen by the coordinator, or answered with an error here.
-enum Place {
-    Asked,
-    Hidden,
-}
-
-fn visible(context: &Context, topics: Vec<FetchTopic>, order: &mut Vec<Place>) -> (Vec<FetchTopic>, Vec<FetchedTopic>) {
+/// Splits the topics into those for the coordinator and those that fail here.
+fn visible(context: &Context, topics: Vec<FetchTopic>) -> (Vec<FetchTopic>, Vec<FetchedTopic>) {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
     let (mut asked, mut hidden) = (Vec::new(), Vec::new());
@@ -152,39 +151,11 @@ fn visible(context: &Context, topics: Vec<FetchTopic>, order: &mut Vec<Place>) -
             refusal = Some(ErrorCode::TopicAuthorizationFailed);
         }
         match refusal {
-            Some(code) => {
-                order.push(Place::Hidden);
-                hidden.push(failed(&topic, code));
-            }
-            None => {
-                order.push(Place::Asked);
-                asked.push(topic);
-            }
+            Some(code) => hidden.push(failed(&topic, code)),
+            None => asked.push(topic),
         }
     }
     (asked, hidden)
-}
-
-async fn merged(
-    context: &Context,
-    group: FetchGroup,
-    require_stable: bool,
-    hidden: Vec<FetchedTopic>,
-    order: Vec<Place>,
-) -> FetchedGroup {
-    let mut fetched = ask_one(context, group, require_stable).await;
-    if !fetched.error.is_none() {
-        return fetched;
-    }
-    let (mut asked, mut hidden) = (std::mem::take(&mut fetched.topics).into_iter(), hidden.into_iter());
-    fetched.topics = order
-        .into_iter()
-        .filter_map(|place| match place {
-            Place::Asked => asked.next(),
-            Place::Hidden => hidden.next(),
-        })
-        .collect();
-    fetched
 }
 
 async fn ask_one(context: &Context, group: FetchGroup, require_stable: bool) -> FetchedGroup {

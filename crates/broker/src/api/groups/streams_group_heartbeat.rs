@@ -258,14 +258,16 @@ fn to_response(answer: StreamsHeartbeatAnswer) -> StreamsGroupHeartbeatResponse 
             ..Default::default()
         };
     let tasks = answer.tasks.as_ref();
+    // As in Kafka, an error and the response to a leave carry no settings.
+    let is_member = answer.error.is_none() && answer.member_epoch >= 0;
     StreamsGroupHeartbeatResponse {
         error_code: answer.error.code(),
         error_message: answer.message,
         member_id: answer.member_id,
         member_epoch: answer.member_epoch,
         heartbeat_interval_ms: answer.heartbeat_interval_ms,
-        task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-        acceptable_recovery_lag_long: ACCEPTABLE_RECOVERY_LAG,
+        task_offset_interval_ms: if is_member { TASK_OFFSET_INTERVAL_MS } else { 0 },
+        acceptable_recovery_lag_long: if is_member { ACCEPTABLE_RECOVERY_LAG } else { -1 },
         status: Some(statuses.collect()),
         active_tasks: tasks.map(|tasks| list!(grouped(&tasks.active), ActiveTask { subtopology_id })),
         standby_tasks: tasks.map(|tasks| list!(grouped(&tasks.standby), StandbyTask { subtopology_id })),

@@ -73,7 +73,7 @@ fn filter(components: Vec<Component>) -> Result<BTreeMap<Str, Match>, Refused> {
         }
     }
     if filter.len() > 1 && filter.contains_key(IP) {
-        return invalid("An ip component cannot be used with user or client-id components.".to_owned());
+        return invalid("Invalid entity filter component combination: ip excludes user and client-id.".to_owned());
     }
     Ok(filter)
 }
@@ -162,6 +162,9 @@ mod tests {
         assert_eq!(code(vec![component("user", 0, None)]), ErrorCode::InvalidRequest);
         assert_eq!(code(vec![component("user", 1, Some("a"))]), ErrorCode::InvalidRequest);
         assert_eq!(code(vec![component("user", 2, None), component("user", 1, None)]), ErrorCode::InvalidRequest);
-        assert_eq!(code(vec![component("user", 2, None), component("ip", 2, None)]), ErrorCode::InvalidRequest);
+        let (code, message) = filter(vec![component("user", 2, None), component("ip", 2, None)]).unwrap_err();
+        assert!(
+            code == ErrorCode::InvalidRequest && message.starts_with("Invalid entity filter component combination")
+        );
     }
 }
