@@ -1,5 +1,5 @@
 //! Metrics and health over HTTP, on a listener of their own: `/metrics` (Prometheus text), `/health`, and the probes
-//! `/live` and `/ready`.
+//! `/live` and `/ready`. They have a thread of their own, so they respond while a disk blocks the worker threads.
 
 mod in_sync;
 
@@ -18,10 +18,13 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use runtime::Port;
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use wire::fitness::Cause;
 
 use crate::node::Node;
-use crate::tasks::Group;
+use crate::tasks::{self, Group};
 
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -32,13 +35,14 @@ const CONNECTIONS: usize = 8;
 const BUFFER_BYTES: usize = 16 * 1024;
 
 /// What the HTTP handlers know of the node.
-#[derive(Default)]
 pub(crate) struct Probes {
     /// Absent while the logs are loaded.
     node: OnceLock<Arc<Node>>,
     has_started: AtomicBool,
     was_ready: AtomicBool,
     was_reached: AtomicBool,
+    /// Printing the metrics can wait for a disk, so only one thread does it at a time.
+    printer: Arc<Semaphore>,
 }
 
 impl Probes {
@@ -76,19 +80,23 @@ impl Probes {
     }
 }
 
-/// The tasks that serve HTTP. They end when this is dropped.
+/// The thread that serves HTTP. It ends when this is dropped.
 pub(crate) struct Endpoint {
     probes: Arc<Probes>,
-    tasks: Vec<AbortOnDropHandle<()>>,
+    stop: CancellationToken,
+    thread: Option<AbortOnDropHandle<()>>,
 }
 
 impl Endpoint {
     /// Starts to serve on the port, if there is one.
     pub(crate) fn start(port: Option<Port>) -> Endpoint {
-        let probes = Arc::new(Probes::default());
-        let sockets = port.into_iter().flat_map(Port::into_sockets);
-        let tasks = sockets.map(|socket| AbortOnDropHandle::new(tokio::spawn(serve(socket, probes.clone())))).collect();
-        Endpoint { probes, tasks }
+        let (node, has_started, was_ready, was_reached) = Default::default();
+        let probes =
+            Arc::new(Probes { node, has_started, was_ready, was_reached, printer: Arc::new(Semaphore::new(1)) });
+        let stop = CancellationToken::new();
+        let thread =
+            port.map(|port| AbortOnDropHandle::new(tokio::spawn(serve_port(port, probes.clone(), stop.clone()))));
+        Endpoint { probes, stop, thread }
     }
 
     pub(crate) fn probes(&self) -> Arc<Probes> {
@@ -97,17 +105,32 @@ impl Endpoint {
 
     /// Reports on this node from now on, until its background work stops.
     pub(crate) fn attach(self, node: &Arc<Node>, background: &Group) {
-        let Endpoint { probes, tasks } = self;
+        let Endpoint { probes, stop, thread } = self;
         probes.node.get_or_init(|| node.clone());
-        let stop = background.token().clone();
+        let stopping = background.token().clone();
         background.spawn_to_end(async move {
-            stop.cancelled().await;
-            for task in tasks {
-                task.abort();
-                // The result is the cancellation. Waiting for it ensures that the port is closed.
-                let _ = task.await;
+            stopping.cancelled().await;
+            stop.cancel();
+            if let Some(thread) = thread {
+                // Waiting for it ensures that the port is closed.
+                let _ = thread.await;
             }
         });
+    }
+}
+
+async fn serve_port(port: Port, probes: Arc<Probes>, stop: CancellationToken) {
+    // A socket belongs to the runtime that polls it.
+    let sockets: Vec<_> = port.into_sockets().map(TcpListener::into_std).collect();
+    let work = async move {
+        let listeners = sockets.into_iter().filter_map(|socket| {
+            let listener = socket.and_then(TcpListener::from_std);
+            listener.inspect_err(|error| tracing::error!(%error, "cannot serve the metrics listener")).ok()
+        });
+        stop.run_until_cancelled(tasks::join_all(listeners.map(|it| serve(it, probes.clone())).collect())).await;
+    };
+    if let Err(error) = tasks::run_isolated("http", Box::pin(work)).await {
+        tracing::error!(%error, "cannot serve the metrics listener");
     }
 }
 
@@ -132,15 +155,39 @@ async fn serve(mut listener: TcpListener, probes: Arc<Probes>) {
 }
 
 async fn metrics(State(probes): State<Arc<Probes>>) -> impl IntoResponse {
-    let page = probes.node.get().map(|node| ([(header::CONTENT_TYPE, TEXT)], node.metrics.registry.print()));
-    page.ok_or((StatusCode::SERVICE_UNAVAILABLE, "loading the logs\n"))
+    let node = probes.node.get().cloned().ok_or((StatusCode::SERVICE_UNAVAILABLE, "loading the logs\n"))?;
+    let permit = probes.printer.clone().acquire_owned().await;
+    let page = tasks::blocking(move || {
+        let _permit = permit;
+        node.metrics.registry.print()
+    });
+    let failed = (StatusCode::INTERNAL_SERVER_ERROR, "cannot print the metrics\n");
+    page.await.map(|page| ([(header::CONTENT_TYPE, TEXT)], page)).map_err(|_| failed)
 }
 
-async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, &'static str) {
-    match probes.node.get().is_some_and(|node| is_serving(node) && !lacks_token_keys(node)) {
-        true => (StatusCode::OK, "ok\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not serving\n"),
+async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
+    let not_serving = (StatusCode::SERVICE_UNAVAILABLE, "not serving\n".to_owned());
+    let Some(node) = probes.node.get() else { return not_serving };
+    // In an outage of the store, the brokers still serve all other topics, and a load balancer must keep them.
+    let is_outage =
+        !node.fitness.has_fit_peer() && node.fitness.problems().iter().all(|it| it.cause == Cause::DeniedStore);
+    match unfitness(node) {
+        Some(reason) if !is_outage => (StatusCode::SERVICE_UNAVAILABLE, format!("not serving: {reason}\n")),
+        _ if !is_serving(node) || lacks_token_keys(node) => not_serving,
+        reason => ok(reason),
     }
+}
+
+/// The cause and the remedy of each problem; `None` for a fit node.
+fn unfitness(node: &Node) -> Option<String> {
+    let problems = node.fitness.problems();
+    let texts = problems.iter().map(|it| format!("{}: {}; {}", it.cause.name(), it.describe(), it.cause.remedy()));
+    (!problems.is_empty()).then(|| texts.collect::<Vec<_>>().join("\n"))
+}
+
+/// A problem that does not fail the check follows in a second line.
+fn ok(problem: Option<String>) -> (StatusCode, String) {
+    (StatusCode::OK, problem.map_or_else(|| "ok\n".to_owned(), |problem| format!("ok\n{problem}\n")))
 }
 
 /// 200 whenever the process responds. A restart would not help a node that recovers logs or waits for its quorum.
@@ -151,13 +198,17 @@ async fn live() -> &'static str {
 /// 200 from the moment at which the next node of a rolling restart may stop. With `?in-sync`, only while that
 /// holds. It is a parameter and not a route, so that a probe also works with an image that does not know it.
 async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, String) {
-    let readiness = match (probes.readiness(), probes.node.get()) {
-        (Ok(()), Some(node)) if uri.query() == Some("in-sync") => probes.availability(node).await,
+    let node = probes.node.get().filter(|_| uri.query() == Some("in-sync"));
+    let problem = node.and_then(|node| unfitness(node));
+    let readiness = match (probes.readiness(), node) {
+        // A fault that all brokers share must not take all of them out of service.
+        (Ok(()), Some(node)) if problem.is_some() && node.fitness.has_fit_peer() => Err(String::new()),
+        (Ok(()), Some(node)) => probes.availability(node).await,
         (readiness, _) => readiness,
     };
     match readiness {
-        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+        Ok(()) => ok(problem),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", problem.unwrap_or(reason))),
     }
 }
 

@@ -20,6 +20,7 @@ mod detector;
 mod directories;
 mod fetch_sessions;
 mod fetchers;
+mod fitness;
 mod format;
 mod format_scram;
 mod gauges;

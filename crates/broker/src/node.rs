@@ -23,6 +23,7 @@ use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
 use crate::fetchers::Fetchers;
+use crate::fitness::Fitness;
 use crate::isr::IsrManager;
 use crate::kraft::{Kraft, Liveness};
 use crate::memory::Memory;
@@ -78,6 +79,7 @@ pub(crate) struct Node {
     pub(crate) controller: Arc<ControllerLink>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) detector: Arc<FailureDetector>,
+    pub(crate) fitness: Arc<Fitness>,
     pub(crate) lost_brokers: LostBrokers,
     pub(crate) peers: Peers,
     pub(crate) directories: Arc<Directories>,

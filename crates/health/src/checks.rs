@@ -34,7 +34,9 @@ fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
 
 /// Brokers, disks and replicas that do not work. The snapshot may omit the topics whose replicas are all in sync.
 pub fn faults(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
-    let mut found: Vec<Finding> = snapshot.brokers.keys().filter_map(|id| stopped_broker(snapshot, *id)).collect();
+    let mut found: Vec<Finding> = crate::fitness::findings(&snapshot.unfit, Severity::Error).collect();
+    let unexplained = snapshot.brokers.keys().filter(|id| !snapshot.cannot_replicate(**id));
+    found.extend(unexplained.filter_map(|id| stopped_broker(snapshot, *id)));
     for (id, broker) in &snapshot.brokers {
         found.extend(
             broker.directories.iter().filter_map(|(path, directory)| disk(*id, path, directory.as_ref(), style)),
@@ -154,6 +156,13 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
         return explain_waiting_election(&running, &down);
     }
     let (mut causes, mut remedies) = (Vec::new(), Vec::new());
+    let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
+    let [running, down] =
+        [running, down].map(|ids| ids.into_iter().filter(|id| !unfit.contains(id)).collect::<Vec<_>>());
+    if !unfit.is_empty() {
+        causes.push(format!("{} unfit", named_are("broker", &unfit)));
+        remedies.push("remove the cause that makes them unfit");
+    }
     if !down.is_empty() {
         causes.push(format!("{} down", named_are("broker", &down)));
         remedies.push("start the brokers that are down");

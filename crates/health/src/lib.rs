@@ -6,6 +6,7 @@
 pub mod alerts;
 pub mod checks;
 pub mod finding;
+pub mod fitness;
 pub mod mirrors;
 pub mod safe_to_stop;
 pub mod snapshot;

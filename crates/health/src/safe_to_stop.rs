@@ -33,9 +33,15 @@ pub fn unknown_node(snapshot: &Snapshot, voters: &Voters, id: NodeId) -> Option<
 
 /// What the stop of a node would break in a cluster that was read already.
 pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: Severity) -> Vec<Finding> {
+    // A fault that all nodes share must not block the restart that may repair it.
+    let is_unfit = |other: NodeId| snapshot.cannot_replicate(other) && !snapshot.cannot_replicate(id);
+    let mut voters = voters.clone();
+    for voter in voters.members.iter_mut().filter(|it| is_unfit(it.id)) {
+        voter.is_caught_up &= !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|it| it.cause.stops_node());
+    }
     // The size of the ISR after the stop, for the partitions whose ISR it shrinks.
     let remaining = |it: &Partition| {
-        let others = it.isr.iter().filter(|&&other| other != id && snapshot.is_alive(other));
+        let others = it.isr.iter().filter(|&&other| other != id && snapshot.is_alive(other) && !is_unfit(other));
         (it.leader.is_some() && it.isr.contains(&id)).then(|| others.count())
     };
     let suffers = |it: &Partition| remaining(it).is_some_and(|count| count < it.min_isr);
@@ -56,11 +62,12 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .affecting(snapshot.select(is_unavoidable)),
     ];
     let nodes = [
-        unknown_node(snapshot, voters, id),
-        lost_majority(voters, id, unavoidable),
+        unknown_node(snapshot, &voters, id),
+        lost_majority(&voters, id, unavoidable),
         snapshot.incompleteness(Severity::Error),
     ];
-    nodes.into_iter().chain(partitions).flatten().collect()
+    let unfit = crate::fitness::findings(&snapshot.unfit, Severity::Warning);
+    nodes.into_iter().chain(partitions).flatten().chain(unfit).collect()
 }
 
 fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<Finding> {
@@ -104,6 +111,22 @@ mod tests {
         let mut snapshot = Snapshot::example(3, &[(ALL, ALL, 2)]);
         snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Unreachable("refused".to_owned());
         assert_eq!(errors(&snapshot, &[true; 3], 1, Severity::Error), ["under-min-isr"]);
+    }
+
+    #[test]
+    fn an_unfit_node_is_named_and_counts_for_neither_isr_nor_quorum() {
+        use wire::fitness::{Cause, Problem, Stage};
+        let mut snapshot = Snapshot::example(3, &[(ALL, ALL, 2)]);
+        let problem = |cause| Problem { cause, stage: Stage::Confirmed, directory: types::Uuid::ZERO, path: "".into() };
+        snapshot.unfit.insert(3, vec![problem(Cause::StaleMetadata)]);
+        assert_eq!(errors(&snapshot, &[true; 3], 1, Severity::Error), ["quorum-majority", "under-min-isr"]);
+        let found = findings(&snapshot, &Voters::example(&[true; 3]), 3, Severity::Error);
+        assert_eq!(
+            found.iter().map(|it| (it.check, it.severity)).collect::<Vec<_>>(),
+            [("stale-metadata", Severity::Warning)]
+        );
+        snapshot.unfit.insert(3, vec![problem(Cause::DeniedStore)]);
+        assert!(errors(&snapshot, &[true; 3], 1, Severity::Error).is_empty());
     }
 
     #[test]

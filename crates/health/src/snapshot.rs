@@ -8,8 +8,10 @@ use vltava_client::{
     Admin, AdminError, ConfigEntry, ConfigResource, DescribeConfigs, Each, LogDir, Reassignment, TopicDescription,
 };
 use wire::DescribeActivityRequest;
+use wire::fitness::{Cause, Stage};
 
 use crate::finding::{Finding, Severity};
+use crate::fitness::{self, Unfit};
 use crate::{ReadError, Style};
 
 /// A broker that accepts no connection within this time counts as unreachable.
@@ -124,6 +126,8 @@ pub struct Parts {
 pub struct Snapshot {
     /// The registered brokers, and those that partitions name.
     pub brokers: BTreeMap<NodeId, Broker>,
+    /// The nodes that cannot work.
+    pub unfit: Unfit,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
     /// The number of further partitions, whose topics the caller may not describe. Apache Kafka does not report it.
@@ -142,7 +146,8 @@ impl Snapshot {
     pub async fn read(admin: &Admin, parts: Parts, style: Style) -> Result<Snapshot, ReadError> {
         let step = |number, what: &str| (style.progress)(number, 5, &format!("reading {what}"));
         step(0, "the brokers");
-        let mut snapshot = Snapshot { brokers: read_brokers(admin, style).await?, ..Snapshot::default() };
+        let (brokers, unfit) = read_brokers(admin, style).await?;
+        let mut snapshot = Snapshot { brokers, unfit, ..Snapshot::default() };
         step(1, "the topic settings");
         let count_before = snapshot.count_partitions(admin).await;
         let topics: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
@@ -255,6 +260,11 @@ impl Snapshot {
         self.brokers.get(&id).is_some_and(|broker| broker.liveness == Liveness::Alive)
     }
 
+    /// Whether a hung or full disk or stale metadata keeps the node from replicating.
+    pub fn cannot_replicate(&self, id: NodeId) -> bool {
+        self.unfit.get(&id).into_iter().flatten().any(|it| it.cause != Cause::DeniedStore)
+    }
+
     /// The brokers that run.
     pub fn alive(&self) -> Vec<NodeId> {
         self.brokers.keys().copied().filter(|id| self.is_alive(*id)).collect()
@@ -350,17 +360,23 @@ pub fn throttled_topics(snapshot: &Snapshot) -> BTreeSet<String> {
 }
 
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
-async fn read_brokers(admin: &Admin, style: Style) -> Result<BTreeMap<NodeId, Broker>, AdminError> {
-    let mut brokers = list_brokers(admin).await?;
-    let probes = admin.within(PROBE_TIMEOUT).api_versions().await?;
+async fn read_brokers(admin: &Admin, style: Style) -> Result<(BTreeMap<NodeId, Broker>, Unfit), AdminError> {
+    let (mut brokers, admin) = (list_brokers(admin).await?, admin.within(PROBE_TIMEOUT));
+    let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();
+    let (probes, unfit) = tokio::join!(admin.api_versions(), fitness::read(&admin, &listed));
+    let probes = probes?;
+    let hangs =
+        |id| unfit.get(id).into_iter().flatten().any(|it| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed);
     for (id, broker) in brokers.iter_mut().filter(|(_, it)| it.liveness == Liveness::Alive) {
         broker.liveness = match probes.get(id) {
+            // Further requests could hang too.
+            Some(_) if hangs(id) => Liveness::Unreachable(Cause::HungDisk.text().to_owned()),
             Some(Ok(_)) => Liveness::Alive,
             Some(Err(error)) => Liveness::Unreachable((style.error)(error)),
             None => Liveness::Fenced,
         };
     }
-    Ok(brokers)
+    Ok((brokers, unfit))
 }
 
 /// Every unfenced broker counts as alive.

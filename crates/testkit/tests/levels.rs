@@ -128,7 +128,7 @@ const BROKER: Layers = &[
     &["cluster", "partition"],
     &["activity", "peers", "directories", "fetch_sessions", "telemetry"],
     &["kraft", "log_manager"],
-    &["controller_link", "detector", "format"],
+    &["controller_link", "detector", "fitness", "format"],
     &["topic_client"],
     &["remote"],
     &["coordinator", "fetchers", "isr", "moves", "producer_ids"],

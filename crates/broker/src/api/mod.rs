@@ -25,6 +25,7 @@ mod telemetry;
 mod together;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+mod unless_stale;
 
 use std::ops::RangeInclusive;
 
@@ -73,10 +74,10 @@ rows! {
     Produce => pipelined(records::produce::handle),
     Fetch => pipelined(records::fetch::handle),
     ListOffsets => local(records::list_offsets::handle),
-    Metadata => local(topics::metadata::handle),
+    Metadata => local(unless_stale::metadata),
     OffsetCommit => pipelined(groups::offset_commit::handle),
     OffsetFetch => local(groups::offset_fetch::handle),
-    FindCoordinator => local(groups::find_coordinator::handle),
+    FindCoordinator => local(unless_stale::find_coordinator),
     JoinGroup => pipelined(groups::join_group::handle),
     Heartbeat => pipelined(groups::heartbeat::handle),
     LeaveGroup => local(groups::leave_group::handle),

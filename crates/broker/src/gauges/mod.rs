@@ -54,6 +54,11 @@ impl Printer {
     fn print(&self, node: &Node, page: &mut Page) {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
+        let problems = node.fitness.problems();
+        for cause in wire::fitness::Cause::ALL {
+            let is_unfit = problems.iter().any(|it| it.cause == cause);
+            page.gauge("vltava_node_unfit", &[("cause", cause.name())], f64::from(u8::from(is_unfit)));
+        }
         if let Some(broker) = &node.broker {
             partitions::replica_manager(node, &all, page);
             all.iter().for_each(|partition| partitions::one(partition, page));

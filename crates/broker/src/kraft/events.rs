@@ -30,6 +30,7 @@ pub(super) enum Cause {
     Disconnect(NodeId),
     Unreachable,
     AlterPartition(NodeId),
+    Unfit,
     Timer,
     Request,
 }
@@ -44,6 +45,7 @@ impl Cause {
             Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => Cause::Heartbeat(it.broker_id),
             Command::FenceBroker(it) => Cause::Disconnect(it.broker_id),
             Command::SetBrokenLinks(_) => Cause::Unreachable,
+            Command::SetFitness(_) => Cause::Unfit,
             Command::AlterPartition(it) => Cause::AlterPartition(it.broker_id),
             _ => Cause::Request,
         }
@@ -58,6 +60,7 @@ impl fmt::Display for Cause {
             Cause::Shutdown(id) => write!(f, "controlled shutdown of broker {id}"),
             Cause::Disconnect(id) => write!(f, "broker {id} closed its connections or stopped responding"),
             Cause::Unreachable => f.write_str("the followers cannot reach the leader"),
+            Cause::Unfit => f.write_str("a broker reported that it is unfit"),
             Cause::AlterPartition(id) => write!(f, "AlterPartition from leader {id}"),
             Cause::Timer => f.write_str("the controller's periodic election"),
             Cause::Request => f.write_str("an administrative request"),

@@ -77,6 +77,11 @@ impl Kraft {
     pub(crate) fn leader_lost(&self, leader_id: NodeId, epoch: LeaderEpoch) {
         self.post(QuorumMessage::Input(Input::LeaderLost { epoch, leader_id }));
     }
+
+    /// Gives up the leadership of the quorum, if this node has it in this epoch.
+    pub(crate) fn resign(&self, epoch: LeaderEpoch) {
+        self.post(QuorumMessage::Input(Input::Resign { epoch }));
+    }
 }
 
 impl Presence {

@@ -218,7 +218,8 @@ impl Kraft {
             return Err(ErrorCode::NotController);
         }
         let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_) | Command::HeartbeatWithLogs(..));
-        let is_urgent = is_heartbeat || matches!(*queued.command, Command::FenceBroker(_) | Command::AlterPartition(_));
+        let is_urgent = is_heartbeat
+            || matches!(*queued.command, Command::FenceBroker(_) | Command::SetFitness(_) | Command::AlterPartition(_));
         let queue = if is_urgent { &mut inbox.urgent } else { &mut inbox.ordinary };
         if queue.len() >= MAX_QUEUED {
             self.0.status.refused.add(1);

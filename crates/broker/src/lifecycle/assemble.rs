@@ -29,6 +29,7 @@ use crate::detector::FailureDetector;
 use crate::directories::Directories;
 use crate::fetch_sessions::FetchSessions;
 use crate::fetchers::{FetcherOptions, FetcherParts, Fetchers};
+use crate::fitness::Fitness;
 use crate::format::controller_endpoints;
 use crate::isr::IsrManager;
 use crate::kraft::{Driver, DriverParts, KeyTable, Kraft, Liveness};
@@ -65,7 +66,7 @@ pub(crate) struct Assembled {
 
 /// Puts a node together. Waits for the disk.
 pub(crate) fn assemble(
-    options: ServerOptions,
+    mut options: ServerOptions,
     settings: Arc<Settings>,
     doors: Arc<[Arc<Door>]>,
     memory: Memory,
@@ -74,6 +75,7 @@ pub(crate) fn assemble(
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options, &settings)?;
+    options.disk = options.disk.watching(&identity.paths);
     let bootstrap = preflight::check(&options.disk, &settings, &identity)?;
     let opened = open::open(&options, &settings, &identity)?;
     let (id, clock) = (settings.node_id(), options.clock.clone());
@@ -83,6 +85,7 @@ pub(crate) fn assemble(
     let (peers, quotas) = (Peers::new(id, transport), Arc::new(Quotas::new(&settings)));
     let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
+    let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -101,6 +104,7 @@ pub(crate) fn assemble(
         controller: Arc::new(ControllerLink::new(kraft.clone(), cluster.clone(), &peers, request_timeout)),
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
         detector,
+        fitness,
         lost_brokers: LostBrokers::new(cluster.clone()),
         peers: peers.clone(),
         cluster,

@@ -74,12 +74,13 @@ pub(super) fn registration(
         port,
         security_protocol: listener.security_protocol.code(),
     });
+    let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
     RegisterBroker {
         broker_id: node.id,
         cluster_id: node.cluster_id.clone(),
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().chain([LogReport::feature()]).collect(),
+        features: node.cluster.supported_features().cloned().chain([LogReport::feature()]).chain(fitness).collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
         log_dirs: node.directories.ids_where(false),
         previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },

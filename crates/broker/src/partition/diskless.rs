@@ -41,6 +41,11 @@ pub(crate) struct Uploads {
     pub(crate) appended: Notify,
     /// Partitions in mode `auto` replicate through the bucket now.
     pub(crate) auto_uses_bucket: AtomicBool,
+    /// This broker cannot write to the store. Followers get the records that wait for their upload, so that a successor
+    /// has those that were acknowledged with `acks=1`. The high watermark still waits for the upload.
+    pub(crate) are_failing: AtomicBool,
+    /// Another broker can write to the store and is about to take over.
+    pub(crate) await_successor: AtomicBool,
     /// A partition has become diskless, and the metadata backup must say so.
     pub(crate) needs_backup: Notify,
     pub(crate) log_start_moved: Notify,
@@ -248,10 +253,11 @@ impl Partition {
         let Some((mode, limit)) = self.with_diskless(|state| Some((state.mode, state.max_backlog))) else {
             return Ok(());
         };
-        if mode == DirectMode::Never && self.upload_lag() > Some(limit) {
+        let uploads = &self.context.activity.uploads;
+        let awaits_successor = uploads.await_successor.load(Ordering::Relaxed);
+        if mode == DirectMode::Never && (awaits_successor || self.upload_lag() > Some(limit)) {
             return Err(AppendError::UploadBacklog);
         }
-        let uploads = &self.context.activity.uploads;
         let before = uploads.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         if (before + 1..=before + bytes).contains(&uploads.object_bytes.load(Ordering::Relaxed)) {
             uploads.changed.notify_one();
@@ -292,6 +298,13 @@ impl Partition {
     pub(crate) fn resume_uploads(&self) {
         if !self.queue_upload() {
             self.replicate(&Precedence::default());
+        }
+    }
+
+    /// Wakes the followers' fetches if records wait for their upload. See [`Uploads::are_failing`].
+    pub(crate) fn offer_withheld(&self) {
+        if self.upload_lag().is_some() {
+            self.replica_fetches.mark();
         }
     }
 
@@ -375,7 +388,8 @@ impl Partition {
             let (mut references, mut end) = (Vec::new(), offset);
             let mut known = led.references.iter().skip_while(|it| it.1 <= offset).peekable();
             let download = download.filter(|_| known.peek().is_some_and(|it| it.0 <= offset));
-            let sends_records = download.is_none() && offset < led.released;
+            let are_failing = self.context.activity.uploads.are_failing.load(Ordering::Relaxed);
+            let sends_records = download.is_none() && (offset < led.released || are_failing);
             if let Some(left) = download {
                 while let Some((_, next, reference)) = known.next_if(|it| it.0 <= end && *left > 0) {
                     (*left, end) = (left.saturating_sub(reference.length), *next);

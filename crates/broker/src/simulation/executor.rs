@@ -4,7 +4,7 @@
 //! clients or one run of the node: a node that is killed takes its tasks, timers and blocking work with it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -47,6 +47,10 @@ struct State {
     blocking: BTreeMap<(Duration, u64), (Owner, Work)>,
     /// Owners that are paused, as by SIGSTOP.
     paused: BTreeMap<Owner, Held>,
+    /// Owners whose blocking work waits for a disk, and whether their tasks do too.
+    hung: BTreeMap<Owner, (bool, Held)>,
+    /// The tasks that have a thread of their own.
+    isolated: BTreeSet<u64>,
     /// Event loops that take no step before the given time.
     stalled: BTreeMap<(Owner, String), Duration>,
     /// The owner of the task or blocking work that ran last.
@@ -69,6 +73,7 @@ thread_local! {
 pub(crate) struct Here {
     shared: Arc<Shared>,
     owner: Owner,
+    is_isolated: bool,
 }
 
 /// Where this thread is inside of an executor.
@@ -129,10 +134,18 @@ impl Here {
         self.owner
     }
 
+    /// The tasks that this spawns, and theirs, run although a disk blocks the worker threads.
+    pub(crate) fn isolated(self) -> Here {
+        Here { is_isolated: true, ..self }
+    }
+
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut state = self.shared.state.lock();
         let id = state.next();
         state.tasks.insert(id, (self.owner, Some(Box::pin(task))));
+        if self.is_isolated {
+            state.isolated.insert(id);
+        }
         state.ready.push(id);
     }
 
@@ -192,6 +205,8 @@ impl Executor {
             timers: BTreeMap::new(),
             blocking: BTreeMap::new(),
             paused: BTreeMap::new(),
+            hung: BTreeMap::new(),
+            isolated: BTreeSet::new(),
             stalled: BTreeMap::new(),
             last: CLIENTS,
         };
@@ -200,13 +215,17 @@ impl Executor {
 
     /// From here on, until the result is dropped, this thread works for this owner.
     pub(crate) fn enter(&self, owner: Owner) -> Inside {
-        let here = Here { shared: self.0.clone(), owner };
+        self.enter_thread(owner, false)
+    }
+
+    fn enter_thread(&self, owner: Owner, is_isolated: bool) -> Inside {
+        let here = Here { shared: self.0.clone(), owner, is_isolated };
         Inside(HERE.with_borrow_mut(|before| before.replace(here)))
     }
 
     /// Polls one task that is ready, whichever the seed says; false where none is.
     pub(crate) fn step(&self) -> bool {
-        let (id, owner, mut task) = {
+        let (id, owner, is_isolated, mut task) = {
             let mut state = self.0.state.lock();
             let count = state.ready.len() as u64;
             if count == 0 {
@@ -220,11 +239,16 @@ impl Executor {
                 held.tasks.push(id);
                 return true;
             }
+            let is_isolated = state.isolated.contains(&id);
+            if let Some((true, held)) = state.hung.get_mut(owner).filter(|_| !is_isolated) {
+                held.tasks.push(id);
+                return true;
+            }
             state.last = *owner;
             let Some(task) = task.take() else { return true };
-            (id, *owner, task)
+            (id, *owner, is_isolated, task)
         };
-        let _inside = self.enter(owner);
+        let _inside = self.enter_thread(owner, is_isolated);
         let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
         let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
         let mut state = self.0.state.lock();
@@ -232,6 +256,7 @@ impl Executor {
             Some((_, place)) if !done => *place = Some(task),
             _ => {
                 state.tasks.remove(&id);
+                state.isolated.remove(&id);
                 drop(state);
                 drop(task);
             }
@@ -267,6 +292,9 @@ impl Executor {
         if let Some(held) = state.paused.get_mut(&owner) {
             return held.work.push(work);
         }
+        if let Some((_, held)) = state.hung.get_mut(&owner) {
+            return held.work.push(work);
+        }
         state.last = owner;
         drop(state);
         let _inside = self.enter(owner);
@@ -284,8 +312,22 @@ impl Executor {
     }
 
     pub(crate) fn resume(&self, owner: Owner) {
-        let mut state = self.0.state.lock();
-        let Some(held) = state.paused.remove(&owner) else { return };
+        let held = self.0.state.lock().paused.remove(&owner);
+        self.release(owner, held);
+    }
+
+    /// Runs no blocking work of this owner until [`Executor::thaw`], and with `blocks_workers` only its isolated tasks.
+    pub(crate) fn hang(&self, owner: Owner, blocks_workers: bool) {
+        self.0.state.lock().hung.entry(owner).or_default().0 |= blocks_workers;
+    }
+
+    pub(crate) fn thaw(&self, owner: Owner) {
+        let hung = self.0.state.lock().hung.remove(&owner);
+        self.release(owner, hung.map(|(_, held)| held));
+    }
+
+    fn release(&self, owner: Owner, held: Option<Held>) {
+        let (mut state, Some(held)) = (self.0.state.lock(), held) else { return };
         state.ready.extend(held.tasks);
         for work in held.work {
             let key = (self.0.clock.monotonic(), state.next());
@@ -300,6 +342,7 @@ impl Executor {
 
     /// Ends everything that an owner has begun.
     pub(crate) fn kill(&self, owner: Owner) {
+        self.thaw(owner);
         self.resume(owner);
         let _inside = self.enter(owner);
         // What is dropped may begin something new on its way out.

@@ -76,6 +76,8 @@ impl World {
             Deed::DamageFiles(damage) if self.admits_disk_fault(broker) => self.damage_files(broker, damage),
             Deed::RestoreDisk => self.back_up_or_restore(broker),
             Deed::FillDisk { ms } => self.fill_disk(id, ms),
+            Deed::HangDisk { blocked, ms } => self.hang_disk(id, blocked, ms),
+            Deed::StepAside(fault) => self.check_step_aside(id, fault),
             Deed::HalfOpen => self.network.make_half_open(id),
             Deed::SetClock { by_ms } => {
                 let clock = &self.machine(id).clock;

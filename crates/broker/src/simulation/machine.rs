@@ -96,6 +96,11 @@ impl Machine {
         self.run.as_ref().map(|run| &run.node)
     }
 
+    /// Is the link to another machine cut in at least one direction?
+    pub(super) fn is_cut_from(&self, other: NodeId) -> bool {
+        self.network.cut_until(self.id, other).max(self.network.cut_until(other, self.id)) > self.clock.monotonic()
+    }
+
     /// Has the process joined the cluster, and not been told to stop?
     pub(super) fn is_serving(&self) -> bool {
         let control = self.run.as_ref().map(|run| &run.control);

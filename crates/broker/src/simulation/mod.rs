@@ -34,6 +34,7 @@ mod shrink;
 mod tiered;
 mod trace;
 mod transport;
+mod unfit;
 mod workload;
 mod world;
 

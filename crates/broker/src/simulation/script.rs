@@ -5,6 +5,7 @@
 use runtime::Random;
 
 use super::damage::Damage;
+use super::unfit::{Blocked, Unfit};
 
 /// The topic of which only the last record of each key stays, and how many keys it has.
 pub(super) const COMPACTED: &str = "table";
@@ -81,6 +82,10 @@ pub(super) enum Deed {
     RestoreDisk,
     /// A node's disk is full.
     FillDisk { ms: u64 },
+    /// A node's disk hangs.
+    HangDisk { blocked: Blocked, ms: u64 },
+    /// The other faults end. Then one node becomes unfit, and the others must take over.
+    StepAside(Unfit),
     /// The connections between a node and its peers never carry anything again. New ones work.
     HalfOpen,
     /// Several nodes lose their power or are killed at once.
@@ -191,6 +196,15 @@ pub(super) fn cluster_script(seed: u64, length: usize) -> Vec<Step> {
             20 => Deed::HalfOpen,
             21 => Deed::Outage,
             _ => Deed::CutPower { after: below(20) },
+        };
+    }
+    for step in steps.iter_mut().filter(|_| below(40) == 0) {
+        let blocked = [Blocked::DiskThreads, Blocked::AllWorkers][below(2) as usize];
+        step.deed = match below(6) {
+            0 => Deed::StepAside(Unfit::HungDisk(blocked)),
+            1 => Deed::StepAside(Unfit::FullDisk),
+            2 | 3 => Deed::HangDisk { blocked, ms: below(1_500) },
+            _ => Deed::HangDisk { blocked, ms: below(14_000) },
         };
     }
     steps

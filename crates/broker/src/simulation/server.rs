@@ -119,6 +119,8 @@ struct InFlight {
 /// The node's end, which keeps to the rules of `net::Connection`: requests that are at hand together are started one
 /// after the other unless the service is behind, and then settled; responses keep the order of the requests.
 async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &CancellationToken) {
+    // A controller closes its quorum connections when it stops, and a broker those that its stale metadata would mislead.
+    let mut may_close = router.for_controllers;
     let session = router.connected(info);
     let mut in_flight: VecDeque<InFlight> = VecDeque::new();
     let (mut is_open, mut stopped) = (true, pin!(stop.cancelled()));
@@ -128,11 +130,11 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
             router.stopping(&session);
         }
         loop {
+            may_close |= router.node.fitness.misleads_clients();
             poll_replies(&mut in_flight, context);
             while in_flight.front().is_some_and(|request| request.answer.is_some()) {
                 let answer = in_flight.pop_front().and_then(|request| request.answer);
-                // A controller closes its quorum connections when it stops.
-                if matches!(answer, Some(Answer::Close)) && !router.for_controllers {
+                if matches!(answer, Some(Answer::Close)) && !may_close {
                     violated("S4: a broker closed a connection after a valid request".to_owned());
                 }
                 if !answer.is_some_and(|answer| send(answer, &end.outbound)) {

@@ -1,4 +1,4 @@
-//! Tasks on a thread of their own, which never waits for a disk. In the simulation they are ordinary tasks.
+//! Tasks on a thread of their own, which never waits for a disk. In the simulation, a hung disk spares them.
 
 use std::io;
 
@@ -9,8 +9,17 @@ use super::BoxFuture;
 /// Runs a task, with the tasks and sockets that it creates, on a new thread. Dropping the call ends all of them.
 pub(crate) async fn run_isolated(name: &str, task: BoxFuture<'static, ()>) -> io::Result<()> {
     #[cfg(test)]
-    if crate::simulation::executor::here().is_some() {
-        task.await;
+    if let Some(here) = crate::simulation::executor::here() {
+        let (mut running, ended) = oneshot::channel::<()>();
+        here.isolated().spawn(async move {
+            tokio::select! {
+                biased;
+                () = running.closed() => {}
+                () = task => {}
+            }
+        });
+        // The sender is only ever dropped.
+        let _ = ended.await;
         return Ok(());
     }
     let (mut sender, ended) = oneshot::channel();

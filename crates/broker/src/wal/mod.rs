@@ -80,6 +80,7 @@ pub(crate) struct Wal {
 
 #[derive(Debug, Default)]
 struct Counts {
+    started: Counter,
     objects: Counter,
     bytes: Counter,
     swept: Counter,
@@ -134,6 +135,18 @@ impl Wal {
             (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
         let layers = live.layers(&self.logs.settings);
         RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
+    }
+
+    /// How many uploads of WAL objects have started, and how many have finished.
+    pub(crate) fn upload_counts(&self) -> (u64, u64) {
+        let finished = self.counts.objects.value();
+        (self.counts.started.value(), finished)
+    }
+
+    /// Sends the requests of an upload, for an empty object.
+    pub(crate) async fn can_write(&self) -> bool {
+        let name = format!("vltava/probes/{}", self.logs.node);
+        self.incarnation(OWNER_LEASE).await.is_ok() && self.store.put(&name, bytes::Bytes::new()).await.is_ok()
     }
 
     fn uploads(&self) -> &Uploads {

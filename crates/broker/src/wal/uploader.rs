@@ -202,6 +202,7 @@ impl Uploader {
     /// Returns when the object is in a bucket that this cluster still owns.
     async fn upload(&self, object: ObjectId, parts: &[Part]) {
         let (wal, name) = (&self.wal, object.to_string());
+        wal.counts.started.add(1);
         let sections = parts.iter().map(|it| it.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();

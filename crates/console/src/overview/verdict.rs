@@ -39,7 +39,8 @@ pub(super) async fn examine(
         Err(error) => vec![no_quorum(error, STYLE)],
     };
     found.extend(survey.responses().flat_map(|(id, response)| health::alerts::findings(id, response)));
-    let mut snapshot = Snapshot { brokers: brokers(survey), ..Snapshot::default() };
+    let unfit = health::fitness::unfit(survey.responses());
+    let mut snapshot = Snapshot { brokers: brokers(survey), unfit, ..Snapshot::default() };
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
     let report = survey.responses().map(|(_, response)| response).max_by_key(|it| it.topic_count);
     if let Some(report) = report.filter(|it| it.topic_count > 0) {

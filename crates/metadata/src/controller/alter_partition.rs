@@ -11,7 +11,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 use super::draft::Draft;
 use crate::Refusal;
-use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition};
+use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic};
 
 /// A leader changes the in-sync sets of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,6 +120,7 @@ fn alter_one(
     check_epochs(sender, partition, wanted)?;
     let recovery_state = check_set(partition, wanted)?;
     check_members(draft, partition, wanted)?;
+    check_fitness(draft, &topic, partition, wanted)?;
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
@@ -204,6 +205,24 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
         }
     }
     Ok(recovery_state)
+}
+
+/// A broker that has stepped aside joins only an ISR that is too small without it.
+fn check_fitness(
+    draft: &Draft<'_>,
+    topic: &Topic,
+    partition: &Partition,
+    wanted: &NewPartitionState,
+) -> Result<(), Refusal> {
+    let replicas = super::fitness::Replicas::of(draft, topic, partition);
+    let mut joining = wanted.isr.iter().map(|it| it.broker_id).filter(|id| !partition.isr.contains(id));
+    match joining.find(|&id| replicas.is_stopped(id)) {
+        Some(id) if partition.isr.len() >= draft.min_in_sync_replicas(topic) => {
+            let message = format!("Broker {id} is not eligible for the ISR: its disk hangs or its metadata is stale.");
+            Err(Refusal::new(ErrorCode::IneligibleReplica, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_members(draft: &Draft<'_>, partition: &Partition, wanted: &NewPartitionState) -> Result<(), Refusal> {

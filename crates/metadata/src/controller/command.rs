@@ -28,6 +28,8 @@ pub enum Command {
     FenceBroker(FenceBroker),
     /// These brokers cannot reach each other, and all others can. The answer is `NoOp`.
     SetBrokenLinks(BrokenLinks),
+    /// What the nodes have reported about their fitness. The answer is `NoOp`.
+    SetFitness(FitnessReports),
     /// A broker will never come back.
     UnregisterBroker(NodeId),
     /// Removes a controller's registration.
@@ -163,6 +165,10 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),
         Command::SetBrokenLinks(it) => {
             reachability::update(draft, soft, it);
+            Answer::NoOp(Ok(()))
+        }
+        Command::SetFitness(it) => {
+            fitness::update(draft, soft, now, it);
             Answer::NoOp(Ok(()))
         }
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),

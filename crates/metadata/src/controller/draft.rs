@@ -4,6 +4,7 @@ use records::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
 use super::best_log::Reports;
+use super::fitness::FitnessReports;
 use super::hints::best_replicas;
 use super::options::ControllerOptions;
 use super::partition_change::PartitionChange;
@@ -20,6 +21,7 @@ pub(super) struct Draft<'c> {
     image: ClusterImage,
     records: Vec<MetadataRecord>,
     pub broken_links: BrokenLinks,
+    pub fitness: FitnessReports,
     options: &'c ControllerOptions,
     /// Brokers that may be alive although they are fenced (`hints.rs`).
     suspects: Vec<NodeId>,
@@ -41,6 +43,7 @@ impl<'c> Draft<'c> {
             image: image.clone(),
             records: Vec::new(),
             broken_links: BrokenLinks::default(),
+            fitness: FitnessReports::default(),
             options,
             suspects,
             reports: Reports::default(),

@@ -24,6 +24,7 @@ use types::NodeId;
 use super::draft::Draft;
 use super::elections::elect_for_leaderless_partitions;
 use super::fencing::{FenceBroker, fence};
+use super::fitness::FitnessReports;
 use super::reachability::BrokenLinks;
 use super::soft::Soft;
 use crate::image::{Broker, ClusterImage, Partition};
@@ -40,6 +41,7 @@ pub(super) struct Hints {
     suspects: BTreeMap<NodeId, Duration>,
     latest: BTreeMap<NodeId, Hinted>,
     pub broken_links: BrokenLinks,
+    pub fitness: FitnessReports,
 }
 
 /// The latest hint about one incarnation of a broker.

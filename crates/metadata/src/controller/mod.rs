@@ -34,6 +34,7 @@ mod draft;
 mod elect_leaders;
 mod elections;
 mod fencing;
+mod fitness;
 mod hints;
 mod incremental_alter_configs;
 mod mirrors;
@@ -86,6 +87,7 @@ pub use delegation_tokens::{ChangeDelegationToken, CreateDelegationToken, MAX_DE
 pub use delete_topics::{DeleteTopics, DeleteTopicsResult, TopicSelector};
 pub use elect_leaders::{ElectLeaders, ElectedPartition, ElectedTopic, ElectionType};
 pub use fencing::FenceBroker;
+pub use fitness::FitnessReports;
 pub use incremental_alter_configs::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, ResourceChanges};
 pub use options::ControllerOptions;
 pub use reachability::BrokenLinks;
@@ -147,6 +149,7 @@ impl Ledger for Controller {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         draft.reports = soft.reports.clone();
         draft.broken_links = soft.hints.broken_links.clone();
+        draft.fitness = soft.hints.fitness.clone();
         let answer = command::carry_out(&mut draft, soft, now, command);
         // A cluster begins with what it was formatted with.
         if !matches!(answer, Answer::Activate(_))
@@ -171,6 +174,7 @@ impl Ledger for Controller {
         let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
         draft.reports = soft.reports.clone();
         draft.broken_links = soft.hints.broken_links.clone();
+        draft.fitness = soft.hints.fitness.clone();
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::elect_from_time_to_time(&mut draft, soft, now);

@@ -43,6 +43,10 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
     for (topic_id, number) in draft.partitions_where(|it| it.isr.iter().any(|&id| links.has_lost_leader(id, it))) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
+        // Its threads wait for the disk, and so would those of a successor.
+        if draft.fitness.shares_hang(draft.image(), partition.leader) {
+            continue;
+        }
         let required = draft.min_in_sync_replicas(&topic).max(2);
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();

@@ -4,7 +4,7 @@
 //! that the client can ask again. From version 3 the client names itself; a name outside Kafka's pattern is refused.
 //! Version notes: up to 3 a feature whose lowest version is 0 is left out of the supported features (KAFKA-17011).
 //! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
-//! Authorization: none, except for the probes between nodes (`probe.rs`).
+//! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
@@ -20,6 +20,9 @@ const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if crate::detector::tag::is_in(&request.unknown_tags) {
         return super::probe::handle(&context, &request);
+    }
+    if wire::FitnessData::is_in(&request.unknown_tags) {
+        return super::fitness::handle(&context, &request);
     }
     let version = context.version();
     if version >= 3 && !(is_plain(&request.client_software_name) && is_plain(&request.client_software_version)) {

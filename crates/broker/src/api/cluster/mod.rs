@@ -7,6 +7,7 @@ pub(crate) mod describe_activity;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod elect_leaders;
+mod fitness;
 pub(crate) mod list_partition_reassignments;
 mod probe;
 pub(crate) mod unregister_broker;

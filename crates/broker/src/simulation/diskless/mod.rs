@@ -9,6 +9,7 @@
 //! | W4 | deleting every WAL object loses nothing while an in-sync replica lives |
 //! | W5 | classic partitions never wait for the store |
 
+mod denied;
 mod losses;
 mod replication;
 mod restore;

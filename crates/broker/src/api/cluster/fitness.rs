@@ -1,0 +1,22 @@
+//! A node's fitness report, in a tagged field of ApiVersions on a controller listener. The response lists no APIs.
+//!
+//! Authorization: ClusterAction on the cluster.
+
+use types::ErrorCode;
+use wire::{ApiVersionsRequest, ApiVersionsResponse, FitnessData};
+
+use crate::request::Context;
+
+pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+    let data =
+        respond(context, request).unwrap_or_else(|code| FitnessData { error_code: code.code(), ..Default::default() });
+    let mut response = ApiVersionsResponse::default();
+    data.add_to(&mut response.unknown_tags);
+    response
+}
+
+fn respond(context: &Context, request: &ApiVersionsRequest) -> Result<FitnessData, ErrorCode> {
+    context.require_cluster_action()?;
+    let report = FitnessData::from_tags(&request.unknown_tags).filter(|_| context.session.is_for_controllers());
+    context.node.fitness.reported(&report.ok_or(ErrorCode::InvalidRequest)?)
+}

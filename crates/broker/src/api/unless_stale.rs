@@ -1,0 +1,27 @@
+//! Metadata and FindCoordinator on a broker that has stepped aside and cannot apply the change.
+//!
+//! Its response would send the client back to this broker. Neither API has an error code that makes every client query
+//! another broker, so the connection is closed. A request for the brokers alone is served, so that tools can bootstrap.
+
+use wire::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse};
+
+use super::{groups, topics};
+use crate::request::{Context, Outcome};
+
+pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Outcome<MetadataResponse> {
+    let wants_topics = context.version() == 0 || request.topics.as_ref().is_none_or(|topics| !topics.is_empty());
+    if wants_topics && context.node.fitness.misleads_clients() {
+        return Outcome::Close;
+    }
+    topics::metadata::handle(context, request).await.into()
+}
+
+pub(super) async fn find_coordinator(
+    context: Context,
+    request: FindCoordinatorRequest,
+) -> Outcome<FindCoordinatorResponse> {
+    if context.node.fitness.misleads_clients() {
+        return Outcome::Close;
+    }
+    groups::find_coordinator::handle(context, request).await.into()
+}

@@ -1,0 +1,193 @@
+//! Checks one directory for a disk that hangs or is full.
+//!
+//! A read or a write that does not return is a symptom. An fsync may take long on a disk that works, so a late one only
+//! starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an fsync, to find the hang
+//! of an idle node. While the block device completes requests at full speed, the disk is saturated and does not hang.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::{Call, Calls, DeviceWork, Disk, Open};
+use storage::{LogDirectory, Room};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use types::{Str, Uuid};
+use wire::fitness::{Cause, Problem, Stage};
+
+use super::{CALM_INTERVAL, MAX_SATURATED_WAIT, TEST_INTERVAL};
+use crate::fitness::Symptom;
+use crate::node::Node;
+use crate::tasks;
+
+const PROBE_FILE: &str = "vltava-probe";
+/// A device that moves this much is working, also if a throttle keeps it idle for most of the time.
+const WORKING_BYTES_PER_SECOND: f64 = 1_000_000.0;
+
+pub(super) struct DiskCheck {
+    pub(super) path: Str,
+    directory: Arc<LogDirectory>,
+    /// As in [`Problem::directory`].
+    id: Uuid,
+    has_replicas: bool,
+    has_metadata: bool,
+    /// Absent for a disk in memory.
+    calls: Option<Arc<Calls>>,
+    /// The probe in flight, and whether it fsyncs.
+    probe: Option<(oneshot::Receiver<()>, bool)>,
+    since_probe: Duration,
+    since_fsync: Duration,
+    has_passed: bool,
+    /// How long the oldest brief call and the probe have been in flight.
+    waits: [Duration; 2],
+    has_late_lengthy_call: bool,
+    /// How long the device has not been saturated while a call was late.
+    unsaturated_for: Duration,
+    device: Option<DeviceWork>,
+    full_for: Duration,
+}
+
+impl DiskCheck {
+    pub(super) fn all(node: &Node) -> Vec<DiskCheck> {
+        let of_replicas = if node.broker.is_some() { node.directories.iter().count() } else { 0 };
+        let checks = node.directories.with_metadata().enumerate().map(|(index, directory)| DiskCheck {
+            path: directory.path().display().to_string().into(),
+            // Old metadata versions do not assign replicas to directories.
+            id: if of_replicas == 1 && index == 0 { Uuid::ZERO } else { directory.id() },
+            has_replicas: index < of_replicas,
+            has_metadata: directory.id() == node.directory_id,
+            calls: directory.disk().calls(directory.path()).cloned(),
+            directory: directory.clone(),
+            probe: None,
+            since_probe: Duration::ZERO,
+            since_fsync: TEST_INTERVAL,
+            has_passed: false,
+            waits: [Duration::ZERO; 2],
+            has_late_lengthy_call: false,
+            unsaturated_for: Duration::ZERO,
+            device: None,
+            full_for: Duration::ZERO,
+        });
+        checks.collect()
+    }
+
+    /// `is_in_question` means that another node's disk hangs, so this one must show that it works.
+    pub(super) fn check(&mut self, elapsed: Duration, is_alone: bool, is_in_question: bool) -> Vec<Symptom> {
+        let has_late = |call| self.calls.as_ref().is_some_and(|it| it.has_late(call));
+        let (has_late_call, has_late_lengthy_call) = (has_late(Call::Brief), has_late(Call::Lengthy));
+        self.has_late_lengthy_call = has_late_lengthy_call;
+        if has_late_call {
+            self.directory.expect_slow_writes();
+        }
+        let has_late_probe = self.poll_probe();
+        for (wait, is_late) in self.waits.iter_mut().zip([has_late_call, has_late_probe]) {
+            *wait = if is_late { *wait + elapsed } else { Duration::ZERO };
+        }
+        self.has_passed &= is_in_question;
+        self.start_probe(elapsed, is_alone, is_in_question || has_late_lengthy_call);
+        let hangs_for = self.hangs_for(elapsed);
+        let is_full = self.has_replicas && self.is_online() && self.directory.room() >= Room::Scarce;
+        self.full_for = if is_full { self.full_for + elapsed } else { Duration::ZERO };
+        let ages = [(Cause::HungDisk, hangs_for), (Cause::FullDisk, self.full_for)];
+        let present = ages.into_iter().filter(|(_, age)| !age.is_zero());
+        present.map(|(cause, age)| Symptom { cause, directory: self.id, path: self.path.clone(), age }).collect()
+    }
+
+    fn is_online(&self) -> bool {
+        self.directory.failure().is_none()
+    }
+
+    /// Returns true if the probe is still in flight.
+    fn poll_probe(&mut self) -> bool {
+        let Some((done, fsyncs)) = &mut self.probe else { return false };
+        if done.try_recv() == Err(TryRecvError::Empty) {
+            return true;
+        }
+        self.has_passed |= *fsyncs;
+        self.probe = None;
+        false
+    }
+
+    fn start_probe(&mut self, elapsed: Duration, is_alone: bool, wants_fsync: bool) {
+        self.since_probe += elapsed;
+        self.since_fsync += elapsed;
+        let fsyncs = wants_fsync && self.since_fsync >= TEST_INTERVAL;
+        let is_due = fsyncs || !is_alone && self.since_probe >= CALM_INTERVAL;
+        if !is_due || self.probe.is_some() || !self.is_online() {
+            return;
+        }
+        self.since_probe = Duration::ZERO;
+        if fsyncs {
+            self.since_fsync = Duration::ZERO;
+        }
+        let (disk, path) = (self.directory.disk().clone(), self.directory.path().join(PROBE_FILE));
+        // Only the duration counts. Errors are left to the logs, which take the directory offline.
+        self.probe = Some((tasks::blocking(move || drop(probe(&disk, &path, fsyncs))), fsyncs));
+    }
+
+    fn hangs_for(&mut self, elapsed: Duration) -> Duration {
+        let wait = self.waits[0].max(self.waits[1]);
+        let work = self.calls.as_ref().filter(|_| !wait.is_zero()).and_then(|it| it.device_work());
+        let before = std::mem::replace(&mut self.device, work);
+        let is_saturated = before.zip(work).is_some_and(|(before, now)| is_saturated(before, now, elapsed));
+        self.unsaturated_for = if is_saturated { Duration::ZERO } else { (self.unsaturated_for + elapsed).min(wait) };
+        if wait >= MAX_SATURATED_WAIT { wait } else { self.unsaturated_for }
+    }
+
+    /// Does anything wait for this disk?
+    pub(super) fn is_late(&self) -> bool {
+        let is_waiting = self.waits.iter().any(|it| !it.is_zero());
+        is_waiting || self.has_late_lengthy_call
+    }
+
+    pub(super) fn holds_up_metadata(&self) -> bool {
+        self.has_metadata && !self.unsaturated_for.is_zero()
+    }
+
+    /// Has an fsync completed since another node's disk began to hang?
+    pub(super) fn has_passed(&self) -> bool {
+        self.has_passed || !self.is_online()
+    }
+
+    pub(super) fn has_space(&self) -> bool {
+        self.has_replicas && self.is_online() && self.directory.room() == Room::Enough
+    }
+
+    /// Replicas fill their disks together, so one that is nearly full does not take over from a full one.
+    pub(super) fn low_space(&self) -> Option<Problem> {
+        let (cause, stage) = (Cause::FullDisk, Stage::Suspected);
+        let is_low = self.has_replicas && !self.has_space();
+        is_low.then(|| Problem { cause, stage, directory: self.id, path: Str::default() })
+    }
+}
+
+/// The byte is overwritten in place, so its fdatasync needs no commit of the file system's journal.
+fn probe(disk: &Disk, path: &Path, fsyncs: bool) -> io::Result<()> {
+    if disk.is_memory() {
+        return Ok(());
+    }
+    let file = disk.open(path, Open::Create)?;
+    file.write_all_at(&[IoSlice::new(b"\n")], 0)?;
+    if fsyncs { file.sync_data() } else { Ok(()) }
+}
+
+/// A device that hangs is busy too, but completes nothing.
+fn is_saturated(before: DeviceWork, now: DeviceWork, elapsed: Duration) -> bool {
+    let (bytes, busy) = (now.bytes.saturating_sub(before.bytes), now.busy.saturating_sub(before.busy));
+    bytes > 0 && (busy >= elapsed / 2 || bytes as f64 >= WORKING_BYTES_PER_SECOND * elapsed.as_secs_f64())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn device_is_saturated_only_while_it_completes_much_or_is_always_busy() {
+        let after = |bytes, busy_ms| {
+            let now = DeviceWork { bytes, busy: Duration::from_millis(busy_ms) };
+            is_saturated(DeviceWork::default(), now, Duration::from_millis(250))
+        };
+        assert!(after(4_096, 250) && after(1 << 20, 5));
+        assert!(!after(0, 250) && !after(4_096, 5));
+    }
+}

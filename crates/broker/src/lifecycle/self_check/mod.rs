@@ -1,0 +1,230 @@
+//! The node checks whether it can do its work: its disks respond and have space, it applies the metadata, and it can
+//! write to the object store. `crate::fitness` judges the symptoms and reports them.
+//!
+//! The checks run on a thread of their own and never wait for what they check. Ages are sums of the intervals between
+//! checks, so a pause of the whole process is no symptom.
+
+mod disks;
+mod object_store;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use types::{NO_OFFSET, Offset, Str, Uuid};
+use wire::fitness::{Cause, Problem, Stage};
+
+use self::disks::DiskCheck;
+use self::object_store::StoreCheck;
+use crate::fitness::{Judge, Symptom};
+use crate::node::Node;
+use crate::tasks;
+
+/// The interval of a node without others, of one in a cluster, and of one that has a symptom or knows of a problem.
+const ALONE_INTERVAL: Duration = Duration::from_secs(1);
+const CALM_INTERVAL: Duration = Duration::from_millis(500);
+const ALERT_INTERVAL: Duration = Duration::from_millis(250);
+/// Tests that cost an fsync or a request to the store are this far apart.
+const TEST_INTERVAL: Duration = Duration::from_secs(1);
+/// Free space and stale metadata have no test. A fault that is shared shows on this node within this time.
+const SHARED_WITHIN: Duration = Duration::from_millis(1_250);
+/// A call that takes this long hangs, whatever the device does.
+const MAX_SATURATED_WAIT: Duration = Duration::from_secs(30);
+/// The first pause between two disconnects of the clients. It doubles each time.
+const DISCONNECT_PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs until `stop` is cancelled.
+pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
+    if !node.fitness.is_enabled() {
+        return;
+    }
+    let symptom = Arc::new(Notify::new());
+    let (check, stopped) = (SelfCheck::new(node.clone(), symptom.clone()), stop.clone());
+    let work = async move {
+        let fitness = check.node.fitness.clone();
+        tokio::select! {
+            biased;
+            () = stopped.cancelled() => {}
+            () = check.repeat() => {}
+            () = fitness.run() => {}
+        }
+    };
+    let isolated = async {
+        if let Err(error) = tasks::run_isolated("fitness", Box::pin(work)).await {
+            tracing::error!(%error, "the checks for a hung or full disk have stopped; restart this node");
+        }
+    };
+    tokio::join!(biased; isolated, stop.run_until_cancelled(on_workers(&node, &symptom)));
+}
+
+/// The part that takes the partitions' locks. Its wake-up also matters by itself: a worker that blocks on the disk may
+/// have been the one that polled the sockets, and the others sleep until a task wakes them.
+async fn on_workers(node: &Node, symptom: &Notify) {
+    loop {
+        symptom.notified().await;
+        let Some(partitions) = node.broker.as_ref().map(|it| &it.partitions) else { continue };
+        if partitions.activity().uploads.are_failing.load(Ordering::Relaxed) {
+            partitions.for_each(|partition| partition.offer_withheld());
+        }
+    }
+}
+
+struct SelfCheck {
+    node: Arc<Node>,
+    symptom: Arc<Notify>,
+    judge: Judge,
+    disks: Vec<DiskCheck>,
+    store: StoreCheck,
+    /// The broker has been active in this process.
+    has_served: bool,
+    published: Offset,
+    stuck_for: Duration,
+    stale_for: Duration,
+    /// How long other nodes have had each cause.
+    in_question: BTreeMap<Cause, Duration>,
+    /// The causes whose start has been logged.
+    logged: Vec<Cause>,
+    /// When the clients are disconnected next, and the pause after that.
+    disconnect: Option<(Duration, Duration)>,
+}
+
+impl SelfCheck {
+    fn new(node: Arc<Node>, symptom: Arc<Notify>) -> SelfCheck {
+        SelfCheck {
+            symptom,
+            judge: Judge::new(node.fitness.timeout),
+            disks: DiskCheck::all(&node),
+            store: StoreCheck::default(),
+            has_served: false,
+            published: NO_OFFSET,
+            stuck_for: Duration::ZERO,
+            stale_for: Duration::ZERO,
+            in_question: BTreeMap::new(),
+            logged: Vec::new(),
+            disconnect: None,
+            node,
+        }
+    }
+
+    async fn repeat(mut self) {
+        let mut elapsed = Duration::ZERO;
+        loop {
+            let began = self.node.clock.monotonic();
+            let interval = self.check(elapsed);
+            tasks::sleep(interval).await;
+            elapsed = self.node.clock.monotonic().saturating_sub(began).min(interval + ALERT_INTERVAL);
+        }
+    }
+
+    /// Returns the time until the next check.
+    fn check(&mut self, elapsed: Duration) -> Duration {
+        let (node, image) = (self.node.clone(), self.node.cluster.image());
+        let is_alone = image.brokers().keys().chain(image.controllers().keys()).all(|&id| id == node.id);
+        self.has_served |=
+            image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id && !it.fenced);
+        for cause in Cause::ALL {
+            if node.fitness.is_in_question(cause) {
+                self.in_question.entry(cause).and_modify(|age| *age += elapsed).or_default();
+            } else {
+                self.in_question.remove(&cause);
+            }
+        }
+        let mut symptoms = Vec::new();
+        let tests_disks = self.in_question.contains_key(&Cause::HungDisk);
+        self.disks.iter_mut().for_each(|disk| symptoms.extend(disk.check(elapsed, is_alone, tests_disks)));
+        let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|it| it.cause == Cause::HungDisk));
+        let failing_for = self.store.check(&node, elapsed, self.in_question.contains_key(&Cause::DeniedStore));
+        for (cause, age) in [(Cause::StaleMetadata, stale_for), (Cause::DeniedStore, failing_for)] {
+            symptoms.extend(age.map(|age| Symptom { cause, directory: Uuid::ZERO, path: Str::default(), age }));
+        }
+        let mut problems = self.judge.judge(node.clock.monotonic(), &symptoms);
+        let passed = self.in_question.keys().copied().filter(|&it| self.has_passed(it, &symptoms, &problems)).collect();
+        if self.in_question.contains_key(&Cause::FullDisk) {
+            problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
+        }
+        self.log(&problems);
+        node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
+        self.disconnect_clients();
+        if !symptoms.is_empty() {
+            self.symptom.notify_one();
+        }
+        let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_testing();
+        match (is_alert, is_alone) {
+            (true, _) => ALERT_INTERVAL,
+            (false, true) => ALONE_INTERVAL,
+            (false, false) => CALM_INTERVAL,
+        }
+    }
+
+    /// How long the broker has made no progress with metadata that is committed.
+    fn check_metadata(&mut self, elapsed: Duration, disk_hangs: bool) -> Option<Duration> {
+        let (node, published) = (&self.node, self.node.cluster.published_offset());
+        // One large change can take seconds, on all brokers at once.
+        let is_working = node.broker.as_ref()?.partitions.activity().roles.take();
+        let has_advanced = std::mem::replace(&mut self.published, published) != published;
+        let is_stuck = self.has_served && published < node.fitness.committed_offset() && !is_working && !has_advanced;
+        self.stuck_for = if is_stuck { self.stuck_for + elapsed } else { Duration::ZERO };
+        // A disk that hangs is reported as the cause, and one that is saturated gets more time.
+        let is_saturated = self.disks.iter().any(DiskCheck::is_late) && self.stuck_for < MAX_SATURATED_WAIT;
+        let is_stale = is_stuck && !disk_hangs && !is_saturated;
+        self.stale_for = if is_stale { self.stale_for + elapsed } else { Duration::ZERO };
+        is_stale.then_some(self.stale_for)
+    }
+
+    /// Has this node shown that it does not share a fault of another?
+    fn has_passed(&self, cause: Cause, symptoms: &[Symptom], problems: &[Problem]) -> bool {
+        let is_free = !symptoms.iter().any(|it| it.cause == cause) && !problems.iter().any(|it| it.cause == cause);
+        let has_waited = self.in_question.get(&cause).is_some_and(|&age| age >= SHARED_WITHIN);
+        match cause {
+            Cause::HungDisk => is_free && self.disks.iter().all(DiskCheck::has_passed),
+            Cause::FullDisk => {
+                let has_recovered = |disk: &DiskCheck| !problems.iter().any(|it| it.path == disk.path);
+                has_waited && self.disks.iter().any(|disk| disk.has_space() && has_recovered(disk))
+            }
+            Cause::StaleMetadata => is_free && has_waited && !problems.iter().any(|it| it.cause.stops_node()),
+            Cause::DeniedStore => !problems.iter().any(|it| it.cause == cause) && self.store.has_passed(),
+        }
+    }
+
+    /// Logs the start and the end of each cause. The log may be on the disk that hangs, so another thread writes it.
+    fn log(&mut self, problems: &[Problem]) {
+        for problem in problems.iter().filter(|it| it.stage == Stage::Confirmed) {
+            if !self.logged.contains(&problem.cause) {
+                self.logged.push(problem.cause);
+                let (cause, text) = (problem.cause, problem.describe());
+                tasks::spawn_blocking(move || {
+                    let (remedy, cause) = (cause.remedy(), cause.name());
+                    tracing::error!(
+                        cause,
+                        "this node is unfit, and fitter replicas take over its work: {text}; {remedy}"
+                    );
+                });
+            }
+        }
+        self.logged.retain(|&cause| {
+            let lasts = problems.iter().any(|it| it.cause == cause && it.is_established());
+            if !lasts {
+                tasks::spawn_blocking(move || tracing::warn!(cause = cause.name(), "this node is fit again"));
+            }
+            lasts
+        });
+    }
+
+    /// A leader that cannot apply its replacement keeps its clients waiting. After a disconnect they refresh their
+    /// metadata. The first one comes a check later than the change, when the other brokers have applied it.
+    fn disconnect_clients(&mut self) {
+        let now = self.node.clock.monotonic();
+        self.disconnect = match self.disconnect {
+            _ if !self.node.fitness.misleads_clients() => None,
+            None => Some((now, DISCONNECT_PAUSE)),
+            Some((due, pause)) if due <= now => {
+                self.node.memory.connections.close_clients();
+                Some((now + pause, pause * 2))
+            }
+            waiting => waiting,
+        };
+    }
+}

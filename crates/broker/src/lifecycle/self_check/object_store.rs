@@ -1,0 +1,111 @@
+//! Checks whether the broker can write to the object store.
+//!
+//! A failed request or a late upload starts tests, which write one empty object. The symptom lasts until a test or an
+//! upload succeeds. A broker whose requests succeed sends no test, unless another broker's fail.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::TEST_INTERVAL;
+use crate::live_config::is_enabled;
+use crate::node::Node;
+use crate::tasks;
+use crate::wal::Wal;
+
+/// Uploads are late if none of those in flight has ended for this long.
+const LATE_AFTER: Duration = Duration::from_secs(1);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct StoreCheck {
+    /// The failed requests and the finished uploads at the last check.
+    errors: u64,
+    uploads: u64,
+    uploads_wait: Duration,
+    /// The test in flight.
+    test: Option<oneshot::Receiver<bool>>,
+    until_test: Duration,
+    /// The time since the start of the first test after the last success.
+    unproven_for: Option<Duration>,
+    has_failed: bool,
+    has_passed: bool,
+}
+
+impl StoreCheck {
+    /// Returns how long the store has been failing. `is_in_question` means that it fails on another broker.
+    pub(super) fn check(&mut self, node: &Node, elapsed: Duration, is_in_question: bool) -> Option<Duration> {
+        let broker = node.broker.as_ref()?;
+        let (wal, errors) = (broker.wal.as_ref()?, node.store.as_ref()?.stats().errors);
+        let (started, finished) = wal.upload_counts();
+        let has_uploaded = std::mem::replace(&mut self.uploads, finished) != finished;
+        let is_waiting = started > finished && !has_uploaded;
+        self.uploads_wait = if is_waiting { self.uploads_wait + elapsed } else { Duration::ZERO };
+        self.unproven_for = self.unproven_for.map(|age| age + elapsed);
+        self.until_test = self.until_test.saturating_sub(elapsed);
+        let result = self.poll_test();
+        self.has_passed = is_in_question && result.unwrap_or(self.has_passed);
+        self.has_failed |= result == Some(false);
+        if result == Some(true) || has_uploaded {
+            self.unproven_for = None;
+            self.has_failed = false;
+        }
+        let has_reason = errors != self.errors || self.uploads_wait >= LATE_AFTER || self.has_failed || is_in_question;
+        if has_reason && self.test.is_none() && self.until_test.is_zero() {
+            self.errors = errors;
+            self.start_test(node, wal);
+        }
+        let age = self.unproven_for.filter(|&age| self.has_failed || age >= LATE_AFTER);
+        // The followers get the records that wait for their upload well before one of them may be elected.
+        let are_failing = age.is_some_and(|age| age >= node.fitness.timeout / 2);
+        let uploads = &broker.partitions.activity().uploads;
+        uploads.are_failing.store(are_failing, Ordering::Relaxed);
+        uploads.await_successor.store(are_failing && node.fitness.has_fit_peer(), Ordering::Relaxed);
+        age
+    }
+
+    fn poll_test(&mut self) -> Option<bool> {
+        let result = match self.test.as_mut()?.try_recv() {
+            Err(TryRecvError::Empty) => return None,
+            result => result == Ok(true),
+        };
+        self.test = None;
+        Some(result)
+    }
+
+    fn start_test(&mut self, node: &Node, wal: &Arc<Wal>) {
+        self.until_test = TEST_INTERVAL;
+        if !needs_store(node) {
+            self.unproven_for = None;
+            self.has_failed = false;
+            return;
+        }
+        let ((sender, result), wal) = (oneshot::channel(), wal.clone());
+        tasks::spawn(async move {
+            // The node may be stopping.
+            let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write()).await == Some(true));
+        });
+        self.test = Some(result);
+        self.unproven_for.get_or_insert_default();
+    }
+
+    pub(super) fn is_testing(&self) -> bool {
+        self.test.is_some()
+    }
+
+    /// Has the last test succeeded, and was that after the store began to fail on another broker?
+    pub(super) fn has_passed(&self) -> bool {
+        self.has_passed
+    }
+}
+
+/// Has this broker a replica of a tiered or diskless topic?
+fn needs_store(node: &Node) -> bool {
+    let image = node.cluster.image();
+    image.topics().any(|topic| {
+        ["diskless.enable", "remote.storage.enable"].iter().any(|key| is_enabled(&image, &topic.name, key))
+            && topic.partitions.values().any(|it| it.replicas.contains(&node.id))
+    })
+}
