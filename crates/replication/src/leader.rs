@@ -169,6 +169,15 @@ impl Leader {
         self.min_in_sync.min(self.view.replicas.len())
     }
 
+    /// The followers in the ISR that have all records, had them within `timeout`, or have fetched within it.
+    pub fn responsive_followers(&self, timeout: Duration, now: Duration) -> usize {
+        let is_responsive = |it: &&Follower| {
+            let heard = it.last_fetch.map_or(it.caught_up, |(_, at)| at.max(it.caught_up));
+            it.log_end >= self.local_end || now.saturating_sub(heard) < timeout
+        };
+        self.followers.iter().filter(|it| self.view.in_sync.contains(&it.node)).filter(is_responsive).count()
+    }
+
     /// The first offset of this leader epoch.
     pub fn start(&self) -> Offset {
         self.start

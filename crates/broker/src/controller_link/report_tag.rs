@@ -5,6 +5,8 @@ use wire::log_report_data::{CoveredBroker, Log};
 use wire::{BrokerHeartbeatRequest, LogReportData, Message};
 
 const TAG: u32 = 10_010;
+/// An empty field inside the report, for `LogReport::has_rebooted`.
+const REBOOTED_TAG: u32 = 10_016;
 /// In the order of their codes.
 const COMPLETENESS: [Completeness; 5] = [
     Completeness::Unreadable,
@@ -28,7 +30,10 @@ pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
         ..Default::default()
     });
     let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
-    let data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
+    let mut data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
+    if report.has_rebooted {
+        data.unknown_tags.push(REBOOTED_TAG, Default::default());
+    }
     if let Ok(bytes) = data.to_bytes(0) {
         request.unknown_tags.push(TAG, bytes);
     }
@@ -40,6 +45,7 @@ pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
     let (data, mut report) = (LogReportData::from_bytes(bytes.clone(), 0).ok()?, LogReport::default());
     let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
     report.covered = covered.map(|it| (it.id, it.epoch)).collect();
+    report.has_rebooted = data.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == REBOOTED_TAG);
     for it in data.logs {
         let Log { leader_epoch, last_epoch, last_epoch_start, high_watermark, start_offset, end_offset, .. } = it;
         let completeness = *COMPLETENESS.get(usize::try_from(it.completeness).ok()?)?;

@@ -25,7 +25,7 @@ const PAUSE: u32 = 3;
 /// A check without a response for this long is reported. A node suspects nobody for as long after a pause.
 const REPORTED: u32 = 4;
 pub(super) const TIMEOUT: u32 = 8;
-/// The lease outlasts an election of the controller.
+/// The lease for taking writes outlasts an election of the controller. `grants.rs` has the one for acknowledging them.
 const LEASE: u32 = 2 * TIMEOUT;
 /// A check without a response for this long can replace a leader that is alive.
 pub(super) const UNREACHABLE: u32 = 4 * TIMEOUT;

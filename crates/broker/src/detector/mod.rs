@@ -8,6 +8,7 @@
 //!
 //! Probes are sent from a thread of their own, which starts when the cluster has a second node.
 
+mod grants;
 mod machine;
 mod prober;
 pub(crate) mod tag;
@@ -26,9 +27,10 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{ErrorCode, LeaderEpoch, NodeId, Str};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str};
 use wire::{ProbeRequest, ProbeResponse};
 
+use self::grants::Grants;
 use self::machine::{Detector, Input, Output, TIMEOUT, Target, UNREACHABLE, View};
 use crate::cluster::Cluster;
 use crate::kraft::{ActiveController, Kraft};
@@ -38,6 +40,8 @@ use crate::tasks::{self, Watched};
 
 /// The shortest probe interval, whatever the timeout is.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// A follower that lacks records and has not fetched for this many intervals may be cut off from its leader.
+const FOLLOWER_TIMEOUT: u32 = 2;
 
 /// This node's part in failure detection.
 #[derive(Debug)]
@@ -53,6 +57,8 @@ pub(crate) struct FailureDetector {
     is_enabled: bool,
     interval: Duration,
     machine: Mutex<Detector>,
+    /// Locked after `machine`.
+    grants: Arc<Mutex<Grants>>,
     /// Probes go out at a tick, so that an idle node wakes once for both.
     ticked: Notify,
     /// Since when the serving threads have been asked for a sign of life.
@@ -76,7 +82,7 @@ impl FailureDetector {
         let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
         let (id, interval) = (settings.node_id(), (timeout / TIMEOUT).max(MIN_INTERVAL));
         FailureDetector {
-            lease: Arc::default(),
+            lease: Arc::new(Lease::new(interval * FOLLOWER_TIMEOUT)),
             id,
             settings: settings.clone(),
             cluster_id: cluster_id.into(),
@@ -87,6 +93,7 @@ impl FailureDetector {
             is_enabled: !timeout.is_zero(),
             interval,
             machine: Mutex::new(Detector::new(id, settings.is_broker(), interval)),
+            grants: Arc::new(Mutex::new(Grants::new(interval))),
             ticked: Notify::new(),
             challenged: Watched::default(),
             broken_links: Watched::default(),
@@ -102,7 +109,28 @@ impl FailureDetector {
         }
         self.step(Input::Probed(role, request.clone()));
         self.contacted.notify_one();
-        Ok(self.machine.lock().response(request.node_id))
+        let mut response = self.machine.lock().response(request.node_id);
+        if role == Role::Controller {
+            self.renew_ack_lease(|grants| {
+                let (now, decided) = (self.clock.monotonic(), self.decided_offset());
+                response.unknown_tags = grants.probed(now, request.node_id, &request.unknown_tags, decided);
+                grants.grant_own(now, decided, self.cluster.published_offset())
+            });
+        }
+        Ok(response)
+    }
+
+    /// The last offset of this node's metadata log, committed or not. An election there may be about to take effect.
+    fn decided_offset(&self) -> Offset {
+        (self.kraft.status().report().log_end - 1).max(self.cluster.published_offset())
+    }
+
+    /// Changes the grants, and stores the end of the acknowledgement lease if `change` returns one.
+    fn renew_ack_lease(&self, change: impl FnOnce(&mut Grants) -> Option<Duration>) {
+        let mut grants = self.grants.lock();
+        if let Some(until) = change(&mut grants) {
+            self.lease.acks.renew(until);
+        }
     }
 
     /// A request to this broker failed or is late, so its address is probed until it responds.
@@ -135,9 +163,11 @@ impl FailureDetector {
         let has_others =
             |image: &ClusterImage| image.brokers().keys().chain(image.controllers().keys()).any(|&id| id != self.id);
         self.cluster.wait_for(has_others).await;
+        self.lease.acks.renew(Duration::ZERO);
         let ticks = async {
             if let Err(error) = tasks::run_isolated("detector", Box::pin(self.clone().tick_forever())).await {
                 self.lease.renew_by_probe(Duration::MAX);
+                self.lease.acks.renew(Duration::MAX);
                 tracing::error!(%error, "fast failure detection has stopped; restart this node");
             }
         };
@@ -241,6 +271,7 @@ impl FailureDetector {
             broker_epoch: self.cluster.broker_epoch(),
             published_offset: self.cluster.published_offset(),
         };
+        self.renew_ack_lease(|grants| grants.tick(now, &view, self.decided_offset()));
         self.step(Input::Tick { view, is_blocked: challenged.is_some_and(|since| now >= since + self.interval / 2) });
         let machine = self.machine.lock();
         if challenged.is_none() && machine.has_late_member() {
@@ -254,12 +285,19 @@ impl FailureDetector {
         machine.step(Now { monotonic: self.clock.monotonic(), wall_ms: self.clock.now_ms() }, input, &mut out);
         for output in out {
             match output {
-                Output::ControllerLost(id, epoch) => self.kraft.leader_lost(id, epoch),
+                Output::ControllerLost(id, epoch) => {
+                    self.grants.lock().suspect_controller(self.clock.monotonic());
+                    self.kraft.leader_lost(id, epoch);
+                }
                 Output::Lease(until) => self.lease.renew_by_probe(until),
                 Output::Fence(hint) => {
-                    let kraft = self.kraft.clone();
-                    // If this fails, the broker's session timeout applies.
-                    tasks::spawn(async move { drop(kraft.ask_controller(Command::FenceBroker(hint), None).await) });
+                    let (kraft, grants) = (self.kraft.clone(), self.grants.clone());
+                    grants.lock().begin_fencing(hint.broker_id);
+                    tasks::spawn(async move {
+                        // If this fails, the broker's session timeout applies.
+                        drop(kraft.ask_controller(Command::FenceBroker(hint), None).await);
+                        grants.lock().end_fencing(hint.broker_id);
+                    });
                 }
             }
         }

@@ -23,9 +23,12 @@ impl FailureDetector {
             match result.unwrap_or(Err(PeerError::TimedOut)) {
                 Ok((connection, response)) => {
                     (kept, failures) = (Some(connection), 0);
+                    let published = self.cluster.published_offset();
+                    self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
                     self.step(Input::Responded { target, sent, response });
                 }
                 Err(PeerError::Unsupported(_)) => {
+                    self.renew_ack_lease(|grants| grants.unsupported(target));
                     self.step(Input::Unsupported(target));
                     self.contacted.notify_one();
                 }
@@ -56,7 +59,10 @@ impl FailureDetector {
     }
 
     async fn exchange(&self, target: Target, mut peer: Connection) -> Result<(Connection, ProbeResponse), PeerError> {
-        let request = ProbeRequest { cluster_id: self.cluster_id.clone(), ..self.machine.lock().request(target) };
+        let follows = matches!(self.kraft.active().get(), ActiveController::At { .. });
+        let unknown_tags = self.grants.lock().probe_tags(self.clock.monotonic(), target, follows);
+        let request =
+            ProbeRequest { cluster_id: self.cluster_id.clone(), unknown_tags, ..self.machine.lock().request(target) };
         let request = ApiVersionsRequest {
             client_software_name: SOFTWARE_NAME.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),

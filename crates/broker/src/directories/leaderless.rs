@@ -21,6 +21,8 @@ pub(crate) struct Inherited {
     pub(crate) completeness: Completeness,
     /// Fenced brokers, with their epochs, whose committed records these logs have.
     pub(crate) covered: Vec<(NodeId, i64)>,
+    /// The logs are intact only if the disk is the one that the machine had before it restarted.
+    pub(crate) has_rebooted: bool,
     /// On the node's monotonic clock.
     pub(crate) registered_at: Duration,
 }
@@ -32,6 +34,8 @@ pub(crate) struct LogReports(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     inherited: Option<Inherited>,
+    /// The brokers that this process has recorded as covered.
+    own_covered: Vec<(NodeId, i64)>,
     is_started: bool,
     leaderless: BTreeSet<Key>,
     /// The metadata offset at which one of those changed last.
@@ -75,8 +79,28 @@ impl LogReports {
             }
         }
         if let Some(inherited) = &mut state.inherited {
-            inherited.covered.retain(|(id, _)| image.broker(*id).is_some_and(|it| it.fenced));
+            // An entry for an earlier process of a broker shows that it was down when this one was last in the ISR.
+            inherited.covered.retain(|(id, epoch)| image.broker(*id).is_some_and(|it| it.fenced || it.epoch != *epoch));
         }
+        state.own_covered.retain(|(id, _)| image.broker(*id).is_some_and(|it| it.fenced));
+    }
+
+    pub(crate) fn set_own_covered(&self, covered: Vec<(NodeId, i64)>) {
+        self.0.lock().own_covered = covered;
+    }
+
+    /// The brokers that this process or an earlier one has covered; `None` before the registration.
+    pub(crate) fn covered(&self) -> Option<Vec<(NodeId, i64)>> {
+        let state = self.0.lock();
+        let all: BTreeSet<_> = state.inherited.as_ref()?.covered.iter().chain(&state.own_covered).copied().collect();
+        Some(all.into_iter().collect())
+    }
+
+    /// Is a replica electable whose log may be a restored block snapshot? The next process must report that too.
+    pub(crate) fn has_unverified_replica(&self) -> bool {
+        let state = self.0.lock();
+        state.inherited.as_ref().is_some_and(|it| it.has_rebooted)
+            && !(state.is_started && state.unconfirmed.is_empty())
     }
 
     /// The replicas without a leader, if there are any. `true` marks those that an earlier process made electable.

@@ -22,7 +22,8 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
         Completeness::Intact if node.clock.monotonic() < inherited.registered_at + session => Completeness::Doubtful,
         completeness => completeness,
     };
-    report.covered = inherited.covered;
+    report.covered = node.directories.log_reports.covered().unwrap_or_default();
+    report.has_rebooted = inherited.has_rebooted;
     for (key, is_unconfirmed) in replicas {
         let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
         let is_confirmed = !is_unconfirmed && registration.is_some_and(|it| is_electable(it, node.id));

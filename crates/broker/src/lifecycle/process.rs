@@ -118,7 +118,8 @@ impl Process {
         // A broker that never registered has changed no log, so its last clean shutdown still counts.
         let epoch =
             Some(self.node.cluster.broker_epoch()).filter(|&epoch| epoch >= 0).unwrap_or(self.clean_broker_epoch);
-        let epoch = if self.node.directories.log_reports.has_doubtful_replica() { -1 } else { epoch };
+        let reports = &self.node.directories.log_reports;
+        let epoch = if reports.has_doubtful_replica() || reports.has_unverified_replica() { -1 } else { epoch };
         let node = self.node;
         tasks::blocking(move || close_logs(&node, epoch)).await.unwrap_or_else(|error| Err(error.to_string()))
     }
@@ -179,7 +180,10 @@ fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
     let threads = node.settings.get_int("num.recovery.threads.per.data.dir").max(1) as usize;
     let grouped = node.directories.grouped(&node.all_partitions());
     let closed = grouped.iter().map(|(directory, logs)| {
-        directory.close(logs, broker_epoch, threads).map_err(|error| format!("{}: {error}", directory.path().display()))
+        let closed = directory.close(logs, broker_epoch, threads);
+        closed
+            .map(|()| run_record::record_stop(node, directory, broker_epoch))
+            .map_err(|error| format!("{}: {error}", directory.path().display()))
     });
     // All directories are closed before the first failure is reported.
     closed.collect::<Vec<_>>().into_iter().collect()

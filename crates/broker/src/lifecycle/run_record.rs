@@ -1,13 +1,14 @@
 //! Keeps `vltava-run` current in each log directory, and reads from it what the previous process left.
 //!
 //! When another broker has been fenced for a session timeout, this one fsyncs its logs and lists that broker as
-//! *covered*. After a power failure, an election then need not wait for a broker that was down before.
+//! *covered*. After a power failure, an election then need not wait for a broker that was down before. The list
+//! passes from one process to the next, also across a clean shutdown.
 
 use std::sync::Arc;
 
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, RegisterBroker};
-use metadata::image::Broker;
+use metadata::image::{Broker, Partition};
 use storage::{LogDirectory, Run};
 use types::NodeId;
 
@@ -22,24 +23,43 @@ fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
 
 /// What the logs are worth if this process replaces `predecessor`. The files of any older process are a restored copy.
 pub(crate) fn inherited(node: &Node, registration: &RegisterBroker, predecessor: Option<&Broker>) -> Inherited {
-    let mut inherited =
-        Inherited { completeness: Completeness::Doubtful, covered: Vec::new(), registered_at: node.clock.monotonic() };
+    let mut inherited = Inherited {
+        completeness: Completeness::Doubtful,
+        covered: Vec::new(),
+        has_rebooted: false,
+        registered_at: node.clock.monotonic(),
+    };
     let Some(predecessor) = predecessor else { return inherited };
     // A directory that failed is no longer in the registration, and may have lost its page cache.
     let (before, now) = (&predecessor.log_dirs, &registration.log_dirs);
     let has_same_directories =
         before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
     let runs = log_directories(node).map(|it| it.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
-    if registration.previous_broker_epoch == predecessor.epoch {
-        inherited.completeness = Completeness::Complete;
-    } else if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
+    if let Some(runs) = runs.collect::<Option<Vec<_>>>().filter(|_| has_same_directories) {
         if runs.iter().all(|run| run.is_intact) {
             inherited.completeness = Completeness::Intact;
+            inherited.has_rebooted = runs.iter().any(|run| run.has_rebooted);
         }
         inherited.covered = runs.first().map(|run| run.covered.clone()).unwrap_or_default();
         inherited.covered.retain(|broker| runs.iter().all(|run| run.covered.contains(broker)));
     }
+    if registration.previous_broker_epoch == predecessor.epoch {
+        inherited.completeness = Completeness::Complete;
+    }
     inherited
+}
+
+/// Follows the clean shutdown of a directory, which has removed the file.
+pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i64) {
+    // A process that never registered passes on what it found.
+    let found = || directory.previous_run().filter(|it| it.broker_epoch == broker_epoch).map(|it| it.covered.clone());
+    let covered = node.directories.log_reports.covered().or_else(found).unwrap_or_default();
+    if broker_epoch >= 0
+        && !covered.is_empty()
+        && let Err(error) = directory.record_run(&Run::stopped(broker_epoch, covered), &Vec::new)
+    {
+        tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-run");
+    }
 }
 
 /// Runs from the broker's registration on. The only broker of a cluster writes nothing.
@@ -71,12 +91,16 @@ fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
 /// Covers the `absent` brokers where possible, and writes the files that are out of date.
 fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> Run {
     let image = Arc::clone(&node.cluster.image());
-    let mut run = before.clone().unwrap_or_else(|| Run::new(node.cluster.broker_epoch(), false, Vec::new()));
+    let reports = &node.directories.log_reports;
+    let first = || Run::new(node.cluster.broker_epoch(), false, reports.covered().unwrap_or_default());
+    let mut run = before.clone().unwrap_or_else(first);
+    run.has_rebooted = reports.has_unverified_replica();
     run.covered.retain(|broker| is_fenced(&image, *broker));
     absent.retain(|broker| !run.covered.contains(broker) && has_committed_records_of(&image, node.id, broker.0));
     if !absent.is_empty() && checkpoint(node) {
         run.covered.extend(absent);
     }
+    reports.set_own_covered(run.covered.clone());
     if !run.is_synced && Durability::named(node.settings.get_str("vltava.durability")) == Durability::Synced {
         // An earlier process with another mode may have left records in the page cache.
         run.is_synced =
@@ -97,7 +121,9 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
 fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -> bool {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut shared = partitions.filter(|it| it.replicas.contains(&node) && it.replicas.contains(&other));
-    shared.all(|it| it.has_leader() && it.isr.contains(&node))
+    // An election always waits for the only eligible replica, so such a partition must not hold up the rest.
+    let awaits_other = |it: &Partition| it.isr.iter().chain(&it.eligible_leader_replicas).eq([&other]);
+    shared.all(|it| if it.has_leader() { it.isr.contains(&node) } else { awaits_other(it) })
 }
 
 fn checkpoint(node: &Node) -> bool {

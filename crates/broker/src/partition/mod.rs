@@ -5,6 +5,7 @@
 //!  fetch   ─▶ leader? epoch? diverged? ─▶ log up to the high watermark (or the last stable offset)
 //! ```
 
+mod ack_lease;
 mod acknowledge;
 mod activity;
 mod commit_waiters;
@@ -52,7 +53,7 @@ pub(crate) use waiters::{Precedence, Waiter, Waiters, Watch};
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -92,6 +93,8 @@ pub(crate) struct Partition {
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
     commits: commit_waiters::CommitWaiters,
+    /// The end of the records that this process has acknowledged with `acks=1`.
+    acks_1_end: AtomicI64,
     syncing: durability::Syncing,
     sync_failed: AtomicBool,
     damaged: AtomicBool,
@@ -139,6 +142,7 @@ impl Partition {
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
             commits: commit_waiters::CommitWaiters::default(),
+            acks_1_end: AtomicI64::new(0),
             syncing: durability::Syncing::default(),
             sync_failed: AtomicBool::new(false),
             damaged: AtomicBool::new(false),

@@ -144,7 +144,7 @@ impl Partition {
     }
 
     /// Keeps the later batches of a new producer from overtaking this rejected one, which the producer will retry.
-    pub(crate) fn note_rejected(&self, records: &Bytes) {
+    fn note_rejected(&self, records: &Bytes) {
         if let Ok(batch) = BatchView::parse(records) {
             self.log.note_rejected_batch(batch.producer_id(), batch.base_sequence());
         }

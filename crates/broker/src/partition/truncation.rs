@@ -50,6 +50,7 @@ impl Partition {
             }
         }
         let result = self.log.truncate_to(offset);
+        self.report_lost_acks(from);
         if self.log_end() < from {
             self.note_truncation(directory);
             tracing::info!(target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");

@@ -6,7 +6,7 @@ mod mutations;
 mod node_ref;
 mod outcome;
 mod peer;
-mod rejected_batches;
+pub(crate) mod rejected_batches;
 mod session;
 
 pub(crate) use forward::Forwarded;

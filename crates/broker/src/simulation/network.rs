@@ -180,7 +180,7 @@ impl Network {
         self.wait_while_blocked(|| self.cut_until(from, to)).await;
     }
 
-    fn cut_until(&self, from: NodeId, to: NodeId) -> Duration {
+    pub(super) fn cut_until(&self, from: NodeId, to: NodeId) -> Duration {
         self.0.state.lock().cuts.get(&(from, to)).copied().unwrap_or_default()
     }
 

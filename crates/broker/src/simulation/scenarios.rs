@@ -1,6 +1,7 @@
 //! Directed runs on a simulated cluster, for situations that random scripts seldom reach. The invariants are checked
 //! throughout.
 
+mod ack_lease;
 mod best_log;
 mod checkpoints;
 mod detection;
@@ -8,6 +9,7 @@ mod fetch_pause;
 mod fetch_state;
 mod fitness;
 mod log_start;
+mod rejected_batches;
 mod share_consumers;
 mod share_elections;
 mod share_state;

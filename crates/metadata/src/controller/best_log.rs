@@ -7,7 +7,7 @@
 //! | An eligible replica reports | The election waits for |
 //! |---|---|
 //! | [`Completeness::Complete`] | no other replica |
-//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one if writes need two of three |
+//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one of three if writes need two or its machine has restarted |
 //! | neither | every replica that could hold more |
 //!
 //! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by themselves
@@ -74,6 +74,8 @@ pub struct LogReport {
     pub logs: BTreeMap<(Uuid, i32), ReportedLog>,
     /// Fenced brokers, with their epochs, whose committed records this broker has fsynced.
     pub covered: Vec<(NodeId, i64)>,
+    /// The machine has restarted since the intact logs were written, so they may be a restored block snapshot.
+    pub has_rebooted: bool,
 }
 
 impl LogReport {
@@ -112,6 +114,7 @@ struct Known<'c> {
     id: NodeId,
     log: ReportedLog,
     covered: &'c [(NodeId, i64)],
+    has_rebooted: bool,
     is_eligible: bool,
     is_last_leader: bool,
     /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
@@ -178,12 +181,12 @@ impl<'c> Comparison<'c> {
             let report = reports.get(&broker.id).filter(|(epoch, _)| {
                 *epoch == broker.epoch && !partition.has_leader() && !candidates.never.contains(&Some(broker.id))
             });
-            let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &report.covered[..])));
+            let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &**report)));
             match reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch) {
                 Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
                     comparison.unknown.push(broker)
                 }
-                Some((log, covered)) if log.completeness != Completeness::Unreadable => {
+                Some((log, report)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
                     let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
                     let is_absent = |id| id != Uuid::DIRECTORY_LOST && !broker.has_online_directory(id);
@@ -192,7 +195,8 @@ impl<'c> Comparison<'c> {
                     comparison.known.push(Known {
                         id: broker.id,
                         log,
-                        covered,
+                        covered: &report.covered,
+                        has_rebooted: report.has_rebooted,
                         is_eligible,
                         is_last_leader,
                         lacks_directory,
@@ -234,16 +238,22 @@ impl<'c> Comparison<'c> {
     /// Could a replica whose log is unknown hold committed records that the known ones lack?
     fn must_wait(&self) -> bool {
         let is_covered = |broker: &&Broker| {
-            // All must agree, because one that was down has not seen whether the broker returned meanwhile.
-            broker.fenced
-                && !self.is_eligible(broker.id)
-                && self.known.iter().all(|it| it.covered.contains(&(broker.id, broker.epoch)))
+            let covers = |it: &Known<'_>| it.covered.contains(&(broker.id, broker.epoch));
+            // A replica that was itself down when another covered the broker knows nothing newer, unless it has led.
+            let was_down = |it: &Known<'_>| {
+                let has_outlived =
+                    |other: &Known<'_>| covers(other) && other.covered.iter().any(|(id, _)| *id == it.id);
+                !it.is_eligible && !it.is_last_leader && self.known.iter().any(has_outlived)
+            };
+            // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
+            broker.fenced && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
         };
         // A snapshot of a disk can pass for intact. Against an unreadable log, that takes a second replica.
         let trusted = self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful).count();
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
-        // Such a replica could not accept writes alone, so it waits for a second log to be compared with.
-        let is_alone = self.known.len() == 1 && self.min_in_sync > 1 && self.candidates.replicas.len() > 2;
+        // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
+        let needs_second = |it: &Known<'_>| self.min_in_sync > 1 || it.has_rebooted;
+        let is_alone = matches!(&self.known[..], [it] if needs_second(it)) && self.candidates.replicas.len() > 2;
         let is_known =
             self.known.iter().any(Known::has_committed_records) && (trusted > 1 || !has_unreadable) && !is_alone;
         self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)

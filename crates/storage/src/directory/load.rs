@@ -121,7 +121,8 @@ impl LogDirectory {
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
         let last = self.last_run()?;
-        let run = self.read_run().filter(|_| last.mark.is_none_or(|epoch| epoch < 0));
+        let mut run = self.read_run();
+        let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
         let sources =
@@ -174,6 +175,9 @@ impl LogDirectory {
             last.mark.filter(|_| is_complete || types::canary::planted("lost-log-counts-as-clean"));
         if let Some(run) = run.filter(|_| is_complete) {
             self.check_run(run, &loaded, &last.recovery_points, &high_watermarks);
+        }
+        if let Some(run) = stopped_run {
+            self.check_stopped_run(run, &loaded);
         }
         Ok(loaded)
     }

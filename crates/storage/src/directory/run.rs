@@ -27,12 +27,19 @@ pub struct Run {
     pub is_synced: bool,
     /// Fenced brokers, with their epochs, that hold no committed record above this directory's recovery points.
     pub covered: Vec<(NodeId, i64)>,
+    /// The machine has restarted since the logs were last known to be whole. A restored block snapshot looks the same.
+    pub has_rebooted: bool,
 }
 
 impl Run {
     /// A process that is running.
     pub fn new(broker_epoch: i64, is_synced: bool, covered: Vec<(NodeId, i64)>) -> Run {
-        Run { broker_epoch, is_intact: true, is_synced, covered }
+        Run { broker_epoch, is_intact: true, is_synced, covered, has_rebooted: false }
+    }
+
+    /// A process that has shut down cleanly. Only the clean-shutdown marker vouches for its logs.
+    pub fn stopped(broker_epoch: i64, covered: Vec<(NodeId, i64)>) -> Run {
+        Run { broker_epoch, covered, ..Run::default() }
     }
 }
 
@@ -82,7 +89,7 @@ impl LogDirectory {
         self.health.check().map_err(|error| io::Error::other(error.to_string()))?;
         let header = Header {
             broker_epoch: run.broker_epoch,
-            boot_id: self.disk.boot_id().filter(|_| run.is_intact),
+            boot_id: self.disk.boot_id().filter(|_| run.is_intact && !run.has_rebooted),
             is_synced: run.is_synced && run.is_intact,
             meta_changed_ns: self.disk.changed_ns(&self.path.join(names::META))?,
             covered: run.covered.clone(),
@@ -136,10 +143,20 @@ impl LogDirectory {
             Some(reason) => tracing::warn!(%directory, reason, "the logs may lack records that were not flushed"),
             None => tracing::info!(%directory, "the logs are intact after an unclean shutdown"),
         }
-        let run =
-            self.previous_run.get_or_init(|| Run { broker_epoch, is_intact: doubt.is_none(), is_synced, covered });
-        if let Err(error) = self.record_run(run, &|| loaded.logs.clone()) {
-            tracing::warn!(%directory, %error, "cannot write vltava-run");
+        let has_rebooted = !file.is_same_boot;
+        self.inherit(Run { broker_epoch, is_intact: doubt.is_none(), is_synced, covered, has_rebooted }, loaded);
+    }
+
+    /// Keeps the brokers that a process had covered when it shut down cleanly.
+    pub(super) fn check_stopped_run(&self, file: RunFile, loaded: &LoadedLogs) {
+        if loaded.clean_broker_epoch == Some(file.header.broker_epoch) {
+            self.inherit(Run::stopped(file.header.broker_epoch, file.header.covered), loaded);
+        }
+    }
+
+    fn inherit(&self, run: Run, loaded: &LoadedLogs) {
+        if let Err(error) = self.record_run(self.previous_run.get_or_init(|| run), &|| loaded.logs.clone()) {
+            tracing::warn!(directory = %self.path.display(), %error, "cannot write vltava-run");
         }
     }
 

@@ -58,7 +58,8 @@ impl Log {
         room.and(Err(StorageError::MayOvertake { producer_id, sequence }))
     }
 
-    fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {
+    /// May an earlier batch of this producer have been rejected just now?
+    pub fn may_overtake(&self, producer_id: i64, sequence: i32) -> bool {
         if !self.is_before(&self.refusals.until) {
             return false;
         }

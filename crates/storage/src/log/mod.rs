@@ -431,7 +431,7 @@ impl Log {
         sequence: i32,
         supports_epoch_bump: bool,
     ) -> Result<Option<VerificationGuard>, StorageError> {
-        let now = self.clock.now_ms();
+        let now = self.monotonic_ms();
         // What is queued counts: it has its place, and nothing here needs the file.
         let mut writer = self.lock_writer();
         let refused = |error: &StorageError| self.note_refusal(producer_id, sequence, error);
@@ -442,6 +442,11 @@ impl Log {
         Ok(guard)
     }
 
+    /// The scale of a producer's idle time. With the wall clock, a step would expire producers that still retry.
+    fn monotonic_ms(&self) -> i64 {
+        self.clock.monotonic().as_millis() as i64
+    }
+
     /// Forgets producers that were idle for `producer.id.expiration.ms`. To be called from time to time: that one is idle shows from
     /// one call to the next.
     pub fn expire_producers(&self) {
@@ -450,7 +455,7 @@ impl Log {
 
     /// The same, and also those that were idle for so many milliseconds.
     pub fn expire_producers_after(&self, idle_ms: i64) {
-        let (now, options) = (self.clock.now_ms(), self.options.load());
+        let (now, options) = (self.monotonic_ms(), self.options.load());
         let expired_before = now.saturating_sub(idle_ms.min(options.producer_id_expiration_ms));
         let mut writer = self.lock_writer();
         if let Some(open) = writer.opened() {

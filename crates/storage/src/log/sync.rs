@@ -83,9 +83,9 @@ impl Log {
         }
         let options = self.options.load();
         let waiting = self.log_end_offset() - self.synced_offset();
-        waiting > 0
-            && (waiting >= options.flush_messages
-                || now_ms.saturating_sub(self.last_sync_ms.load(Ordering::Acquire)) >= options.flush_ms)
+        // A clock that was set back must not delay the fsync.
+        let since_ms = now_ms.abs_diff(self.last_sync_ms.load(Ordering::Acquire));
+        waiting > 0 && (waiting >= options.flush_messages || since_ms >= options.flush_ms.max(0) as u64)
     }
 
     /// From now on recovery may begin here.

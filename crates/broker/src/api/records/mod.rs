@@ -8,6 +8,7 @@ pub(super) mod leader_hints;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
+mod produce_lease;
 mod produce_transaction;
 mod read_replica;
 mod replica_fetch;

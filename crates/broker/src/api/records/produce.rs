@@ -7,9 +7,10 @@
 //! (`vltava.durability`); `flush.messages` and `flush.ms` may ask for a sync whatever `acks` says.
 //! Version notes: below 7 zstd is refused; 8+ errors per record; 10+ the present leader; 13 topics by id.
 //! Authorization: Write on each topic; Write on the transactional id. Clients may not write to internal topics.
-//! What is special about transactions is in `produce_transaction`.
+//! What is special about transactions is in `produce_transaction`, and the wait for the leader's lease in `produce_lease`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::BatchError;
 use observe::Seldom;
@@ -20,11 +21,13 @@ use wire::produce_request::{PartitionData, TopicData};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};
 use wire::{ProduceRequest, ProduceResponse, Records};
 
-use super::leader_hints;
 use super::produce_transaction::{self, Verified};
+use super::{leader_hints, produce_lease};
 use crate::kraft::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
 use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
+use crate::request::rejected_batches::{SentBatch, Sequence};
 use crate::request::{Context, Outcome};
+use crate::tasks;
 
 /// zstd came with this version.
 const ZSTD_SINCE: i16 = 7;
@@ -42,14 +45,17 @@ struct Placed {
     on: Arc<Partition>,
     batch: QueuedBatch,
     bytes: usize,
+    sequence: Option<Sequence>,
 }
 
 /// A partition whose records are not safe enough yet for the request to be answered.
-struct Waiting {
+#[derive(Clone)]
+pub(super) struct Waiting {
     topic: usize,
     partition: usize,
-    on: Arc<Partition>,
-    records: Unacknowledged,
+    pub(super) on: Arc<Partition>,
+    pub(super) records: Unacknowledged,
+    sequence: Option<Sequence>,
 }
 
 pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Outcome<ProduceResponse> {
@@ -88,15 +94,19 @@ pub(crate) async fn handle(mut context: Context, request: ProduceRequest) -> Out
     // Readers were woken on this thread and run as soon as it is free: all that is left to do here would only keep them waiting.
     context.session.readers().over().await;
     let waiting = queue.take_results(&context, &from);
-    let Queue { mut responses, failed, .. } = queue;
+    let Queue { mut responses, mut leased, failed, timeout, .. } = queue;
     if acks == 0 {
         return if failed { Outcome::Close } else { Outcome::Nothing };
     }
-    if !waiting.is_empty() {
+    let fail_now = |it: &Waiting, code| fail(&context, &mut responses, it, code, timeout);
+    if !waiting.is_empty()
+        || !leased.is_empty() && produce_lease::check(&context, &mut leased, fail_now, |_| None).is_some()
+    {
         // The records are written: two names must not keep their buffer while the disk takes its time.
         context.detach();
         responses.iter_mut().for_each(|topic| topic.name = topic.name.detached());
-        Box::pin(wait_until_safe(&context, waiting, timeout_ms, &mut responses)).await;
+        let fail = |it: &Waiting, code| fail(&context, &mut responses, it, code, timeout);
+        Box::pin(wait_until_safe(&context, waiting, leased, timeout_ms, fail)).await;
     }
     let mut response = ProduceResponse { responses, ..ProduceResponse::default() };
     leader_hints::add_to_produce(&context, &mut response);
@@ -109,6 +119,10 @@ struct Queue {
     /// One answer for each partition; those of `placed` are filled in later.
     responses: Vec<Response>,
     placed: Vec<Placed>,
+    /// The partitions whose acknowledgement needs the leader's lease.
+    leased: Vec<Waiting>,
+    /// The request's timeout.
+    timeout: Duration,
     failed: bool,
     /// How many refused records the answers name.
     record_errors: usize,
@@ -126,8 +140,17 @@ impl Queue {
     ) -> Queue {
         let count = request.topic_data.len();
         let (topics, responses) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let mut queue =
-            Queue { topics, responses, placed: Vec::new(), failed: false, record_errors: 0, repacked_bytes: 0 };
+        let mut queue = Queue {
+            topics,
+            responses,
+            placed: Vec::new(),
+            leased: Vec::new(),
+            timeout: tasks::millis(request.timeout_ms),
+            failed: false,
+            record_errors: 0,
+            repacked_bytes: 0,
+        };
+        let rejected = context.session.rejected_batches();
         for (topic_index, (topic, door)) in request.topic_data.into_iter().zip(doors).enumerate() {
             let mut answers = Vec::with_capacity(topic.partition_data.len());
             queue.placed.reserve(topic.partition_data.len().min(USUAL_PARTITIONS));
@@ -136,7 +159,13 @@ impl Queue {
             for data in topic.partition_data {
                 let guard = verified.guard((topic_index, answers.len()));
                 let on = door.as_ref().ok().and_then(|topic| topic.partition(data.index));
-                keep_order(context, on.as_deref(), &data, guard.is_err());
+                let (number, sequence) = (data.index, sequence_of(&data));
+                let sent = || sequence.map(|it| it.in_partition(&topic.name, topic.topic_id, number));
+                if (guard.is_err() || !rejected.is_empty())
+                    && let (Some(on), Some(batch)) = (&on, sent())
+                {
+                    keep_order(context, on, batch, guard.is_err());
+                }
                 let answer = match (&door, guard, on) {
                     (Err(code), ..) => Some(refused(data.index, *code)),
                     (Ok(_), Err(code), _) => Some(refused(data.index, code)),
@@ -148,12 +177,21 @@ impl Queue {
                     }
                 };
                 match answer {
-                    Some(rejection) => {
+                    Some(mut rejection) => {
+                        if let Some(batch) = sent() {
+                            let on = door.as_ref().ok().and_then(|topic| topic.partition(number));
+                            note_failure(context, on.as_deref(), batch, &mut rejection, queue.timeout);
+                        }
                         counts.failed_produce.add(1);
                         queue.failed = true;
                         answers.push(rejection);
                     }
-                    None => answers.push(PartitionResponse::default()),
+                    None => {
+                        if !rejected.is_empty() {
+                            sent().into_iter().for_each(|batch| rejected.accepted(batch));
+                        }
+                        answers.push(PartitionResponse::default());
+                    }
                 }
             }
             queue.topics.push(door);
@@ -194,7 +232,8 @@ impl Queue {
                     context.node.metrics.conversions.record(conversion);
                 }
                 let topic = self.responses.len();
-                self.placed.push(Placed { topic, partition, on, batch, bytes: records.len() });
+                let sequence = Sequence::of(&records);
+                self.placed.push(Placed { topic, partition, on, batch, bytes: records.len(), sequence });
                 None
             }
             Err(error) => {
@@ -215,9 +254,10 @@ impl Queue {
     fn take_results(&mut self, context: &Context, from: &ProduceFrom) -> Vec<Waiting> {
         let mut waiting = Vec::new();
         let mut counts = vec![(0, 0, 0); self.topics.len()];
-        for Placed { topic, partition, on, batch, bytes } in std::mem::take(&mut self.placed) {
+        for Placed { topic, partition, on, batch, bytes, sequence } in std::mem::take(&mut self.placed) {
             let number = on.number();
-            let answer = &mut self.responses[topic].partition_responses[partition];
+            let Response { name, topic_id, partition_responses, .. } = &mut self.responses[topic];
+            let answer = &mut partition_responses[partition];
             match batch.written() {
                 Ok(appended) => {
                     counts[topic].0 += appended.records as u64;
@@ -229,14 +269,27 @@ impl Queue {
                     answer.log_start_offset = appended.log_start_offset;
                     let needs_isr = from.acks == -1;
                     let needs_disk = on.awaits_disk(needs_isr, from.now_ms);
-                    if from.acks != 0 && (needs_isr || needs_disk) {
-                        let records =
-                            Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr, needs_disk };
-                        waiting.push(Waiting { topic, partition, on, records });
+                    if from.acks == 0 {
+                        continue;
+                    }
+                    let records =
+                        Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr, needs_disk };
+                    let written = Waiting { topic, partition, on, records, sequence };
+                    match (needs_isr || needs_disk, written.on.needs_ack_lease(records)) {
+                        (true, true) => {
+                            self.leased.push(written.clone());
+                            waiting.push(written);
+                        }
+                        (true, false) => waiting.push(written),
+                        (false, true) => self.leased.push(written),
+                        (false, false) => {}
                     }
                 }
                 Err(error) => {
                     *answer = failure(context, number, &on, &error);
+                    if let Some(batch) = sequence.map(|it| it.in_partition(name, *topic_id, number)) {
+                        note_failure(context, Some(&on), batch, answer, self.timeout);
+                    }
                     self.failed = true;
                     if let Ok(topic) = &self.topics[topic] {
                         topic.counts().failed_produce.add(1);
@@ -259,18 +312,43 @@ impl Queue {
 
 /// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's first
 /// batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
-fn keep_order(context: &Context, partition: Option<&Partition>, data: &PartitionData, is_unverified: bool) {
-    let Some(Records::Bytes(records)) = &data.records else { return };
-    let rejected = context.session.rejected_batches();
-    match partition {
-        Some(_) if !is_unverified && rejected.is_empty() => {}
-        Some(partition) => {
-            rejected.pass_to(partition, records, context.node.clock.monotonic());
-            if is_unverified {
-                partition.note_rejected(records);
+fn keep_order(context: &Context, partition: &Partition, batch: SentBatch, is_unverified: bool) {
+    let (log, Sequence { producer_id, base, .. }) = (partition.log(), batch.sequence);
+    if let Some(earlier) = context.session.rejected_batches().predecessor(batch, context.node.clock.monotonic())
+        && !log.may_overtake(producer_id, base)
+    {
+        log.note_rejected_batch(producer_id, earlier);
+    }
+    if is_unverified {
+        log.note_rejected_batch(producer_id, base);
+    }
+}
+
+fn sequence_of(data: &PartitionData) -> Option<Sequence> {
+    let Some(Records::Bytes(records)) = &data.records else { return None };
+    Sequence::of(records)
+}
+
+/// Remembers the retriable error of an idempotent batch, and repeats it for the batches that it has put out of order.
+fn note_failure(
+    context: &Context,
+    partition: Option<&Partition>,
+    batch: SentBatch,
+    response: &mut PartitionResponse,
+    timeout: Duration,
+) {
+    let (rejected, now) = (context.session.rejected_batches(), context.node.clock.monotonic());
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::OutOfOrderSequenceNumber => {
+            let Sequence { producer_id, base, .. } = batch.sequence;
+            let log_has_rejected = partition.is_some_and(|it| it.log().may_overtake(producer_id, base));
+            if let Some(code) = rejected.explain(batch, log_has_rejected, now) {
+                response.error_code = code.code();
+                response.error_message = Some("an earlier batch of this producer must be retried first".into());
             }
         }
-        None => rejected.note(data.index, records, context.node.clock.monotonic()),
+        code if code.is_retriable() => rejected.note(batch, code, now, timeout),
+        _ => {}
     }
 }
 
@@ -345,13 +423,20 @@ fn record_errors(error: &AppendError, most: usize) -> Vec<RecordError> {
     told.collect()
 }
 
-async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i32, responses: &mut [Response]) {
+async fn wait_until_safe(
+    context: &Context,
+    waiting: Vec<Waiting>,
+    mut leased: Vec<Waiting>,
+    timeout_ms: i32,
+    mut fail: impl FnMut(&Waiting, ErrorCode),
+) {
     let deadline = context.node.deadline_in(timeout_ms);
     let delayed = &context.node.metrics.produces;
     let _held = delayed.hold();
     // All syncs run beside each other; only then each is waited for.
     waiting.iter().filter(|it| it.records.needs_disk).for_each(|it| it.on.begin_sync_up_to(it.records.end));
-    for Waiting { topic, partition, on, records } in waiting {
+    for it in waiting {
+        let (on, records) = (&it.on, it.records);
         if records.needs_isr {
             // The usual wait uses the connection's timer.
             tokio::select! {
@@ -365,9 +450,25 @@ async fn wait_until_safe(context: &Context, waiting: Vec<Waiting>, timeout_ms: i
             delayed.expire();
         }
         if !code.is_none() {
-            let answer = &mut responses[topic].partition_responses[partition];
-            *answer =
-                PartitionResponse { current_leader: current_leader(context, code, &on), ..refused(answer.index, code) };
+            fail(&it, code);
         }
+    }
+    if !leased.is_empty() && produce_lease::check(context, &mut leased, &mut fail, |_| None).is_some() {
+        Box::pin(produce_lease::wait(context, leased, timeout_ms, fail)).await;
+    }
+}
+
+/// Replaces the response for records that were appended, unless it is an error already.
+fn fail(context: &Context, responses: &mut [Response], waiting: &Waiting, code: ErrorCode, timeout: Duration) {
+    let Response { name, topic_id, partition_responses, .. } = &mut responses[waiting.topic];
+    let answer = &mut partition_responses[waiting.partition];
+    if answer.error_code != 0 {
+        return;
+    }
+    let number = answer.index;
+    *answer = PartitionResponse { current_leader: current_leader(context, code, &waiting.on), ..refused(number, code) };
+    // A truncation can still remove the batch, and this broker can lead again before the next one arrives.
+    if let Some(batch) = waiting.sequence.map(|it| it.in_partition(name, *topic_id, number)) {
+        note_failure(context, Some(&waiting.on), batch, answer, timeout);
     }
 }

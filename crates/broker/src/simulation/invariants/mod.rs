@@ -22,6 +22,7 @@
 //! | P8 | a leader epoch has one leader, which appends only batches of that epoch |
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
 //! | P12 | a leader that was replaced takes no write with `acks=1` for longer than its lease |
+//! | P13 | a leader acknowledges nothing on its own 250 ms after it was cut off or replaced, or after a pause in which it was replaced |
 //! | P13 | without faults all members of the ISR have the same log start offset and the same records |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
@@ -66,7 +67,7 @@ impl Invariants {
         let has_new_image = self.quorum.check(node);
         self.quorum.check_snapshots(id, &machines[id as usize - 1].simulated);
         self.replicas.check(machines, node, has_new_image);
-        self.leases.check(node);
+        self.leases.check(machines, node, has_new_image);
     }
 
     /// Checks a cluster that has settled.

@@ -20,10 +20,16 @@ fn follower_keeps_idle_producers_until_its_memory_limit() {
         let (machine, replica) = (world.machine(broker), world.replica(broker).unwrap());
         let memory = &machine.node().unwrap().memory.logs;
         for _ in 0..2 {
-            machine.clock.set(machine.clock.now_ms() + 2 * 3_600_000);
+            machine.clock.advance(std::time::Duration::from_secs(2 * 3_600));
             forget_silent(memory, memory.producer_bytes() + free_bytes, || vec![replica.clone()]);
         }
         replica.log().producer_count()
     };
+    let (clock, replica) = (&world.machine(A).clock, world.replica(A).unwrap());
+    for _ in 0..2 {
+        clock.set(clock.now_ms() + 30 * 86_400_000);
+        replica.log().expire_producers();
+    }
+    assert_eq!(replica.log().producer_count(), 1, "a step of the wall clock makes no producer idle");
     assert_eq!([producers_left(A, 1), producers_left(B, 1), producers_left(B, 0)], [0, 1, 0]);
 }

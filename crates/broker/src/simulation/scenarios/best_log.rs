@@ -191,6 +191,57 @@ fn election_does_not_wait_for_a_broker_that_was_down_before_the_power_cut() {
     assert_all_records(&mut world);
 }
 
+/// Cuts the power of these brokers, and starts `A` and `B`.
+fn resume_without_c(world: &mut World, victims: &[NodeId]) {
+    victims.iter().for_each(|&broker| world.lose_power(broker));
+    [A, B].into_iter().for_each(|broker| world.restart(broker));
+    let have_resumed = |world: &World| {
+        let registration = world.registration();
+        let is_current = |id| world.machine(1).node().unwrap().cluster.image().is_active(id);
+        registration.has_leader() && registration.isr.len() == 2 && is_current(A) && is_current(B)
+    };
+    world.wait_for("P11: two replicas do not resume", WAIT_MS, have_resumed);
+}
+
+#[test]
+fn long_dead_broker_is_not_awaited_after_a_clean_stop_or_a_second_power_cut() {
+    let mut world = with_records(&shape(1));
+    world.kill(C);
+    world.run_for(15_000);
+    world.stop(B);
+    resume_without_c(&mut world, &[A]);
+    resume_without_c(&mut world, &[A, B]);
+    resume_without_c(&mut world, &[A, B]);
+    assert_all_records(&mut world);
+}
+
+#[test]
+fn long_dead_broker_is_not_awaited_when_one_that_stopped_earlier_returns() {
+    let mut world = with_records(&shape(1));
+    world.stop(B);
+    world.kill(C);
+    world.run_for(15_000);
+    resume_without_c(&mut world, &[A]);
+    assert_all_records(&mut world);
+}
+
+#[test]
+fn one_synced_log_waits_for_a_second_after_a_power_cut_and_further_restarts() {
+    let mut world = with_records(&Shape { is_synced: true, ..shape(1) });
+    kill_all(&mut world);
+    let ends: [fn(&mut World, NodeId); 3] = [World::lose_power, World::kill, World::stop];
+    for end in ends {
+        end(&mut world, A);
+        world.restart(A);
+        world.run_for(15_000);
+        assert!(!world.registration().has_leader(), "P1: the disk could be a restored snapshot");
+    }
+    world.lose_power(B);
+    world.restart(B);
+    world.wait_for("P11: two replicas do not resume", WAIT_MS, |world| world.registration().isr.len() == 2);
+    assert_all_records(&mut world);
+}
+
 #[test]
 fn replica_that_lacks_a_closed_segment_is_fetched_again() {
     for (base_offset, is_killed, is_emptied) in

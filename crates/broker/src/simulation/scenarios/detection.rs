@@ -7,7 +7,7 @@ const DETECTION: &str = "vltava.failure.detection.timeout.ms";
 const FOREVER: Duration = Duration::from_millis(FOREVER_MS);
 
 /// One controller and three brokers with the default timeouts.
-fn separate() -> Shape {
+pub(super) fn separate() -> Shape {
     let settings = vec![
         ("replica.lag.time.max.ms", "30000"),
         ("replica.fetch.wait.max.ms", "500"),
@@ -23,7 +23,7 @@ fn with(mut shape: Shape, key: &'static str, value: &'static str) -> Shape {
 }
 
 /// Three nodes with both roles. Returns the partition's leader, which is the active controller or not, and another node.
-fn combined(shape: Shape, seed: u64, leader_is_controller: bool) -> (World, NodeId, NodeId) {
+pub(super) fn combined(shape: Shape, seed: u64, leader_is_controller: bool) -> (World, NodeId, NodeId) {
     let (controllers, brokers) = (vec![1, 2, 3], vec![1, 2, 3]);
     let shape = Shape { seed, controllers, brokers, has_dynamic_quorum: seed.is_multiple_of(2), ..shape };
     let mut world = cluster(&shape, &[1, 2, 3], &[]);

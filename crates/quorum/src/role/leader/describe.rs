@@ -24,8 +24,8 @@ impl Quorum {
         let status = |progress: &Progress| ReplicaStatus {
             key: progress.key,
             end_offset: progress.end_offset,
-            last_fetch_ms: progress.last_fetch_ms,
-            last_caught_up_ms: progress.last_caught_up_ms,
+            last_fetch_ms: progress.last_fetch_ms(now),
+            last_caught_up_ms: progress.last_caught_up_ms(now),
         };
         let voter = |progress: &Progress| {
             if progress.key.means(&leader.local) {

@@ -14,35 +14,26 @@ pub(crate) struct Progress {
     /// The end of its durable log: the offset of its last fetch. It may go back when the replica lost what it had not synced.
     pub(crate) end_offset: Option<Offset>,
     pub(crate) last_fetch: Option<Duration>,
-    pub(crate) last_fetch_ms: TimestampMs,
     /// When it last had everything the leader had at that time.
-    pub(crate) last_caught_up_ms: TimestampMs,
+    last_caught_up: Option<Duration>,
     leader_end_at_last_fetch: Offset,
 }
 
 impl Progress {
     pub(crate) fn new(key: ReplicaKey) -> Progress {
-        Progress {
-            key,
-            end_offset: None,
-            last_fetch: None,
-            last_fetch_ms: NO_TIMESTAMP,
-            last_caught_up_ms: NO_TIMESTAMP,
-            leader_end_at_last_fetch: NO_OFFSET,
-        }
+        Progress { key, end_offset: None, last_fetch: None, last_caught_up: None, leader_end_at_last_fetch: NO_OFFSET }
     }
 
     /// The replica fetched from `fetch_offset` while the leader's log ended at `leader_end`.
     pub(crate) fn fetched(&mut self, now: Now, fetch_offset: Offset, leader_end: Offset) {
         if fetch_offset >= leader_end {
-            self.last_caught_up_ms = self.last_caught_up_ms.max(now.wall_ms);
+            self.last_caught_up = Some(now.monotonic);
         } else if self.leader_end_at_last_fetch > 0 && fetch_offset >= self.leader_end_at_last_fetch {
             // It has what there was at its last fetch: it was caught up then.
-            self.last_caught_up_ms = self.last_caught_up_ms.max(self.last_fetch_ms);
+            self.last_caught_up = self.last_caught_up.max(self.last_fetch);
         }
         self.leader_end_at_last_fetch = leader_end;
         self.last_fetch = Some(now.monotonic);
-        self.last_fetch_ms = self.last_fetch_ms.max(now.wall_ms);
         self.end_offset = Some(fetch_offset);
     }
 
@@ -54,8 +45,21 @@ impl Progress {
 
     /// Has it ever had everything the leader had?
     pub(crate) fn was_caught_up(&self) -> bool {
-        self.last_caught_up_ms != NO_TIMESTAMP
+        self.last_caught_up.is_some()
     }
+
+    pub(crate) fn last_fetch_ms(&self, now: Now) -> TimestampMs {
+        timestamp(self.last_fetch, now)
+    }
+
+    pub(crate) fn last_caught_up_ms(&self, now: Now) -> TimestampMs {
+        timestamp(self.last_caught_up, now)
+    }
+}
+
+/// Clients subtract these times from the leader's own, so they count back from the wall clock as it is now.
+fn timestamp(moment: Option<Duration>, now: Now) -> TimestampMs {
+    moment.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
 }
 
 #[cfg(test)]
@@ -68,9 +72,19 @@ mod tests {
         progress.fetched(Now::at_ms(1_000), 5, 10);
         assert!(!progress.was_caught_up());
         progress.fetched(Now::at_ms(1_500), 10, 20);
-        assert_eq!(progress.last_caught_up_ms, 1_000);
+        assert_eq!(progress.last_caught_up_ms(Now::at_ms(1_500)), 1_000);
         progress.fetched(Now::at_ms(2_000), 20, 20);
-        assert_eq!(progress.last_caught_up_ms, 2_000);
+        assert_eq!(progress.last_caught_up_ms(Now::at_ms(2_000)), 2_000);
+    }
+
+    #[test]
+    fn step_of_the_wall_clock_does_not_change_the_age_of_a_fetch() {
+        let mut progress = Progress::new(ReplicaKey::without_directory(1));
+        progress.fetched(Now::at_ms(60_000), 20, 20);
+        for wall_ms in [10_000, 900_000] {
+            let now = Now { wall_ms, ..Now::at_ms(63_000) };
+            assert_eq!([progress.last_fetch_ms(now), progress.last_caught_up_ms(now)], [wall_ms - 3_000; 2]);
+        }
     }
 
     #[test]

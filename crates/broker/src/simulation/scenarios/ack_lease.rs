@@ -1,0 +1,131 @@
+//! What a producer with `acks=1` loses when its leader is paused or cut off, and what it does not notice.
+
+use parking_lot::Mutex;
+
+use super::detection::{combined, separate};
+use super::*;
+
+/// The time between two records.
+const PERIOD_MS: u64 = 20;
+
+/// The records that were sent to one broker: when each was sent, and the response. The time is also the value.
+#[derive(Clone, Default)]
+struct Traffic(Arc<Mutex<Vec<(u128, ErrorCode)>>>);
+
+impl Traffic {
+    fn run(&self, world: &mut World, broker: NodeId, ms: u64) {
+        for _ in 0..ms / PERIOD_MS {
+            let (sent, network, results) = (world.clock.monotonic().as_millis(), world.network.clone(), self.clone());
+            let request = wire::ProduceRequest { acks: 1, ..produce(&place(), batch(&sent.to_string()), None) };
+            world.begin(async move {
+                let mut connection = Connection::open(&network, broker, "producer", Random::seeded(0)).unwrap();
+                if let Ok(response) = connection.ask(11, &request).await {
+                    results.0.lock().push((sent, code(response.responses[0].partition_responses[0].error_code)));
+                }
+            });
+            world.run_for(PERIOD_MS);
+        }
+    }
+
+    /// When the acknowledged records were sent that the cluster does not have after its recovery.
+    fn lost(&self, world: &mut World) -> Vec<u128> {
+        world.network.heal();
+        world.run_for(1_000);
+        world.settle();
+        let (values, results) = (world.values(), self.0.lock());
+        let acknowledged = results.iter().filter(|it| it.1.is_none()).map(|it| it.0);
+        acknowledged.filter(|sent| !values.contains(&sent.to_string())).collect()
+    }
+}
+
+fn reported_loss(world: &World, broker: NodeId) -> usize {
+    world.machine(broker).node().unwrap().detector.lease.acks.lost_records.value() as usize
+}
+
+fn assert_bounded_loss(world: &mut World, leader: NodeId, ms: u64, what: &str) {
+    let (traffic, cut) = (Traffic::default(), world.clock.monotonic().as_millis());
+    traffic.run(world, leader, ms);
+    let lost = traffic.lost(world);
+    assert!(!world.replica(leader).unwrap().is_leader(), "{what}: the leader stays");
+    assert!(lost.iter().all(|sent| *sent <= cut + 250), "{what}: cut at {cut}, lost {lost:?}");
+    assert!(reported_loss(world, leader) >= lost.len(), "{what}");
+}
+
+#[test]
+fn leader_that_is_cut_off_loses_at_most_250_ms_and_reports_them() {
+    for seed in 0..6 {
+        let (mut world, leader, _) = combined(separate(), seed, seed < 3);
+        let cut = [Cut::Isolate, Cut::Outgoing, Cut::Incoming][seed as usize % 3];
+        world.partition(leader, cut, FOREVER_MS);
+        assert_bounded_loss(&mut world, leader, 2_000, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn leader_that_only_its_followers_cannot_reach_loses_at_most_250_ms() {
+    for is_outgoing in [false, true] {
+        let mut world = cluster(&separate(), &[A, B, C], &[]);
+        for follower in [B, C] {
+            let (from, to) = if is_outgoing { (A, follower) } else { (follower, A) };
+            world.network.cut(from, to, Duration::from_millis(FOREVER_MS));
+        }
+        assert_bounded_loss(&mut world, A, 5_600, &format!("outgoing: {is_outgoing}"));
+        assert!(reported_loss(&world, A) > 0);
+    }
+}
+
+#[test]
+fn paused_leader_loses_nothing_that_was_sent_after_the_pause_began() {
+    for seed in types::test_size::seeds(0..24) {
+        let (mut world, leader, _) = combined(separate(), seed, seed & 1 == 0);
+        let (traffic, owner) = (Traffic::default(), world.machine(leader).owner);
+        world.executor.pause(owner);
+        traffic.run(&mut world, leader, if seed < 2 { 1_500 } else { 700 + seed * 180 % 400 });
+        world.executor.resume(owner);
+        traffic.run(&mut world, leader, 300);
+        assert_eq!(traffic.lost(&mut world), [], "seed {seed}");
+        assert_eq!(reported_loss(&world, leader), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn late_probes_and_a_controller_failover_cause_no_errors() {
+    let (mut world, leader, _) = combined(separate(), 0, false);
+    let (traffic, controller) = (Traffic::default(), world.active_controller().unwrap());
+    let owners: Vec<_> = world.machines.iter().map(|it| it.owner).collect();
+    owners.iter().for_each(|&owner| world.executor.pause(owner));
+    traffic.run(&mut world, leader, 1_000);
+    owners.iter().for_each(|&owner| world.executor.resume(owner));
+    traffic.run(&mut world, leader, 1_000);
+    world.partition(controller, Cut::Isolate, FOREVER_MS);
+    traffic.run(&mut world, leader, 2_000);
+    assert_eq!(traffic.lost(&mut world), []);
+    assert_eq!(traffic.0.lock().iter().filter(|it| it.1.is_none()).count() as u64, 4_000 / PERIOD_MS);
+}
+
+#[test]
+fn one_silent_follower_of_two_delays_nothing() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    world.network.cut(C, A, Duration::from_millis(FOREVER_MS));
+    let traffic = Traffic::default();
+    traffic.run(&mut world, A, 1_000);
+    assert!(traffic.0.lock().iter().filter(|it| it.1.is_none()).count() as u64 >= 800 / PERIOD_MS);
+    assert_eq!(world.registration().isr.len(), 3);
+}
+
+#[test]
+fn steps_of_the_wall_clock_change_no_leader_and_no_isr() {
+    let (mut world, ..) = combined(separate(), 0, false);
+    let state = |world: &World| (world.active_controller(), world.registration().partition_epoch);
+    let before = state(&world);
+    for days in [30, -60] {
+        for id in 1..=3 {
+            let clock = &world.machine(id).clock;
+            clock.set(clock.now_ms() + days * 86_400_000 + 37 * i64::from(id));
+            world.run_for(2_000);
+            let holds = |it: &Arc<crate::node::Node>| it.detector.lease.acks.holds(it.clock.monotonic());
+            assert!(world.nodes().all(holds));
+        }
+    }
+    assert_eq!(state(&world), before);
+}
