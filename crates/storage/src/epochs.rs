@@ -96,6 +96,12 @@ impl Epochs {
         Some(self.entries[after.checked_sub(1)?].epoch)
     }
 
+    /// The first start of an epoch after this offset, or `Offset::MAX`.
+    pub(crate) fn next_start(&self, offset: Offset) -> Offset {
+        let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
+        self.entries.get(after).map_or(Offset::MAX, |entry| entry.start_offset)
+    }
+
     /// Records from this offset on are gone. True where that changes something.
     pub(crate) fn truncate_end(&mut self, log_end: Offset) -> bool {
         let before = self.entries.len();

@@ -17,6 +17,8 @@
 //! vltava-remote-catalog-<n>           a snapshot of one partition of __remote_log_metadata
 //! <topic>-<partition>/
 //!     vltava-purged-offset            tombstones and markers below this offset may have been removed
+//!     vltava-gaps-<known>-<inherited>.deleted
+//!                                     offsets may be absent below these two (ours; Kafka removes it)
 //!     partition.metadata              topic id
 //!     leader-epoch-checkpoint         epoch and first offset, line by line
 //!     00000000000000000000.log        record batches, one behind the other; the name is the first offset
@@ -53,9 +55,9 @@ pub use epochs::{EpochEnd, EpochStart};
 pub use error::{DirectoryError, StorageError};
 pub use gap_filler::GapFiller;
 pub use log::{
-    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, Gaps, Isolation, Log, LogMemory,
-    Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal, Truncated,
-    Verified,
+    Append, AppendInfo, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps, Isolation, Log,
+    LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal,
+    Truncated, Verified,
 };
 pub use log::{CleanerPosition, Deletion, LocalSegment, StartState, StreamCleaner, Tiering};
 pub use options::LogOptions;

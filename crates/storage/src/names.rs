@@ -23,6 +23,8 @@ pub(crate) const DELETED_CHECKPOINT: &str = ".checkpoint.deleted";
 
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const PURGED: &str = "vltava-purged-offset";
+/// The start of the name that records where a log may have gaps (`log/gaps.rs`).
+pub(crate) const GAPS_PREFIX: &str = "vltava-gaps-";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 
 pub(crate) const LOCK: &str = ".lock";

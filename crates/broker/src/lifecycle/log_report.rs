@@ -69,6 +69,8 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
     }
     let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
+    // A log with a hole must lose against a whole one that is as long.
+    let completeness = if replica.is_damaged() { Completeness::Doubtful } else { completeness };
     // The start matters only if the epoch has no committed record, and looking it up can read a file.
     let last_epoch_start = match replica.high_watermark() < position.fetch_offset {
         true => replica.log().epoch_starts().ok()?.last().map_or(-1, |it| it.start_offset),

@@ -309,6 +309,7 @@ impl<'a> Logs<'a> {
             current_leader_epoch: self.copy.epoch,
             last_fetched_epoch: NO_EPOCH,
             allows_follower: false,
+            is_estimate: false,
         };
         // Lets a shutdown cancel a long scan.
         tasks::sleep(Duration::from_millis(1)).await;

@@ -46,7 +46,7 @@ pub(crate) fn assignment_due(
     let is_given_up = replica.is_replaceable()
         && match known {
             Uuid::DIRECTORY_LOST => registration.has_leader() && !registration.eligible_leader_replicas.contains(&node),
-            _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.min_in_sync(),
+            _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.others_needed(),
         };
     let is_given_up = is_given_up || replica.lacks_first_records();
     let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };

@@ -51,7 +51,7 @@ impl Partition {
                     self.restart_log(directory, first.base_offset())?;
                     self.checkpoint_truncation()?;
                 }
-                self.log.append_as_follower(records, epoch)?;
+                self.append_from_leader(epoch, records, fetched)?;
                 self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
             }
             self.log.advance_high_watermark(high_watermark);
@@ -107,7 +107,11 @@ impl Partition {
                      leader's log start offset");
                 self.restart_log(directory, leader_start)
             }
-            _ => Ok(()),
+            // No leader has written an epoch above the current one. A corrupt last batch can give it to the log.
+            _ => match self.log.epoch_starts()?.into_iter().find(|start| start.epoch > epoch) {
+                Some(start) => self.truncate(directory, start.start_offset),
+                None => Ok(()),
+            },
         })
     }
 

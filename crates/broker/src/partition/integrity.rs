@@ -15,6 +15,8 @@ pub(super) struct Integrity {
     /// By base offset, with the kind of read that shows the corruption.
     corrupt: BTreeMap<Offset, Gaps>,
     is_replaceable: bool,
+    /// The start of a gap that a leader has sent without a known cause.
+    inherited_gap: Option<Offset>,
     awaited: Vec<Awaited>,
 }
 
@@ -47,6 +49,16 @@ impl Partition {
         }
     }
 
+    /// Has a gap compared with the other replicas now, and not only when the scan reaches it.
+    pub(super) fn note_inherited_gap(&self, offset: Offset) {
+        self.integrity.lock().inherited_gap.get_or_insert(offset);
+        self.context.activity.corruption.notify_one();
+    }
+
+    pub(crate) fn take_inherited_gap(&self) -> Option<Offset> {
+        self.integrity.lock().inherited_gap.take()
+    }
+
     /// The segment was repaired or deleted.
     pub(crate) fn forget_corruption(&self, segment: Offset) {
         let mut integrity = self.integrity.lock();
@@ -64,6 +76,13 @@ impl Partition {
     pub(crate) fn set_replaceable(&self, is_replaceable: bool) {
         self.integrity.lock().is_replaceable = is_replaceable;
         self.context.activity.directories.notify_one();
+    }
+
+    /// The size that the ISR must have without this replica before it is given up. A consumer would skip a hole that
+    /// the log has inherited, so that is worse than an ISR that is too small for a while.
+    pub(crate) fn others_needed(&self) -> usize {
+        let has_hole = self.integrity.lock().corrupt.values().any(|gaps| *gaps == Gaps::Rejected);
+        if has_hole { 1 } else { self.min_in_sync() }
     }
 
     pub(crate) fn is_replaceable(&self) -> bool {

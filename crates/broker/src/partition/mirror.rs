@@ -140,6 +140,10 @@ impl Partition {
         self.mirrored_in(TopicState::Mirroring).is_some()
     }
 
+    pub(super) fn is_mirrored(&self) -> bool {
+        self.mirroring.is_read_only.load(Ordering::Relaxed)
+    }
+
     fn mirrored_in(&self, state: TopicState) -> Option<MirroredTopic> {
         self.mirroring.topic.lock().clone().filter(|topic| topic.state() == state)
     }

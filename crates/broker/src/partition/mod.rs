@@ -14,6 +14,7 @@ mod diskless;
 mod durability;
 mod errors;
 mod follow;
+pub(crate) mod gaps;
 mod integrity;
 mod lease;
 mod log_start;

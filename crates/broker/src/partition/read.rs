@@ -30,6 +30,8 @@ pub(crate) struct ReadRequest {
     pub(crate) last_fetched_epoch: LeaderEpoch,
     /// A follower may serve the read, up to its own high watermark (KIP-392).
     pub(crate) allows_follower: bool,
+    /// Only the size matters, so the batch headers are not checked. The slice must not be sent.
+    pub(crate) is_estimate: bool,
 }
 
 /// What was read.
@@ -62,8 +64,7 @@ impl Partition {
         let read = if self.log.is_tiered() {
             self.read_tiered(request, isolation)?
         } else {
-            let read = self.read_log(request.offset, request.max_bytes, request.at_least_one, isolation);
-            read.inspect_err(|error| self.note_damage(error))?
+            self.read_local(request.offset, request, isolation).inspect_err(|error| self.note_damage(error))?
         };
         let committed = request.isolation == Isolation::Committed;
         let end = if committed { read.last_stable_offset } else { read.high_watermark };
@@ -104,9 +105,21 @@ impl Partition {
         })
     }
 
+    pub(super) fn read_local(
+        &self,
+        offset: Offset,
+        request: &ReadRequest,
+        isolation: storage::Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        match request.is_estimate {
+            true => self.log.measure(offset, request.max_bytes, request.at_least_one, isolation),
+            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation),
+        }
+    }
+
     /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's
     /// other tasks continue on another thread.
-    pub(super) fn read_log(
+    fn read_log(
         &self,
         offset: Offset,
         max_bytes: u32,
@@ -121,8 +134,7 @@ impl Partition {
         if is_old && (at_least_one || max_bytes > 0) { tasks::block_in_place(read) } else { read() }
     }
 
-    /// Ends a read of a corrupt segment before the first corrupt batch. A consumer cannot check that itself, because
-    /// the CRC covers neither the base offset nor the leader epoch.
+    /// Ends a read of a corrupt segment before the first corrupt batch. Other reads check only the headers.
     fn intact_prefix(&self, mut offset: Offset, mut read: ReadResult) -> Result<ReadResult, StorageError> {
         let Some(slice) = &mut read.slice else { return Ok(read) };
         if self

@@ -182,7 +182,7 @@ impl Partition {
             RemoteRead::Pending => (None, Vec::new()),
         };
         if slice.is_none() && !self.is_remote(offset) {
-            let read = self.read_log(offset, request.max_bytes, request.at_least_one, isolation);
+            let read = self.read_local(offset, request, isolation);
             // The segment may have left the disk during the read. That wakes the waiters.
             if !self.is_remote(offset) {
                 return read.inspect_err(|error| self.note_damage(error)).map_err(|error| error.code());

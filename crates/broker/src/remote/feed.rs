@@ -122,6 +122,7 @@ impl Remote {
                 current_leader_epoch: NO_EPOCH,
                 last_fetched_epoch,
                 allows_follower: false,
+                is_estimate: false,
             };
             let partition = self.replica((topic_id, number)).ok_or(ErrorCode::KafkaStorageError)?;
             let read = partition.read(&request).map_err(|error| match error {

@@ -1,5 +1,7 @@
 //! Finds corrupt segments in the background (`scan`), and repairs them from the other replicas (`repair`).
+//! Both use `compare` to find out what the other replicas have.
 
+mod compare;
 mod log_start;
 mod repair;
 mod scan;
@@ -9,12 +11,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use storage::{Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
+use storage::{GapLimits, Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
 use types::{ErrorCode, NodeId, Offset, TopicPartition};
 use wire::{ReplicaQuery, ReplicaReport};
 
 use crate::log_manager::LogManager;
-use crate::partition::Partition;
+use crate::partition::{Partition, gaps};
 use crate::peers::{BrokerClient, PeerError};
 use crate::tasks::Group;
 
@@ -73,10 +75,9 @@ impl Scrubber {
         self.with_log(partition, move |log| log.read_verified(range, READ_BYTES, gaps)).await
     }
 
-    /// [`Gaps::Rejected`] unless the log is known to have been compacted.
-    async fn expected_gaps(&self, partition: &Partition) -> Gaps {
-        let is_dense = self.with_log(partition, |log| Ok(!log.options().compact && log.purged_offset()? == 0)).await;
-        if is_dense == Some(true) { Gaps::Rejected } else { Gaps::Allowed }
+    async fn gap_limits(&self, partition: &Partition) -> Option<GapLimits> {
+        let directory = self.logs.directories.at(partition.directory()).cloned();
+        self.with_log(partition, move |log| gaps::explained(log, directory.as_deref())).await
     }
 
     fn other_replicas(&self, partition: &Partition) -> Vec<NodeId> {

@@ -1,8 +1,8 @@
 //! Repairs the corruption that the scan, a fetch or compaction has found.
 //!
-//! 1. The corrupt batches of a closed segment are copied from any replicas that have them. No role changes.
+//! 1. The corrupt batches of a segment are copied from any replicas that have them. No role changes.
 //! 2. If that is not possible, the replica is fetched again (`moves/report.rs`), but only after another member of the
-//!    ISR has verified its whole log.
+//!    ISR has verified its whole log, and no possible source lacks a record that this replica has.
 //! 3. Otherwise the log stays as it is, and the repair is retried.
 
 use std::ops::Range;
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::{Gaps, Log, Patches, ScanFile, StorageError, Verified};
-use types::{Offset, Uuid, canary};
+use types::{NodeId, Offset, Uuid, canary};
 
 use super::{Scrubber, Unavailable, scan};
 use crate::partition::Partition;
@@ -30,6 +30,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
     let (found, mut backoff) = (&scrubber.logs.partitions.activity().corruption, MIN_BACKOFF);
     loop {
         let began = tasks::now();
+        check_inherited_gaps(&scrubber).await;
         for partition in list_and_save(&scrubber).await {
             repair(&scrubber, &partition).await;
         }
@@ -52,9 +53,20 @@ async fn recheck_known(scrubber: &Scrubber) {
         let topic = scrubber.logs.partitions.topic(&name.topic);
         let Some(partition) = topic.and_then(|topic| topic.partition(name.partition)) else { continue };
         let Some(segment) = partition.log().segment_range(offset) else { continue };
-        let mut gaps = scrubber.expected_gaps(&partition).await;
+        let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
         while let Some((next_offset, _)) = scan::check(scrubber, &partition, offset..segment.end, &mut gaps).await {
             offset = next_offset;
+        }
+    }
+}
+
+/// Checks the gaps that followers have just taken without a known cause.
+async fn check_inherited_gaps(scrubber: &Scrubber) {
+    for partition in scrubber.logs.partitions.all() {
+        if let Some(offset) = partition.take_inherited_gap()
+            && let Some(mut gaps) = scrubber.gap_limits(&partition).await
+        {
+            scan::check(scrubber, &partition, offset..partition.log_end(), &mut gaps).await;
         }
     }
 }
@@ -72,12 +84,17 @@ async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
 async fn repair(scrubber: &Scrubber, partition: &Partition) {
     let mut unrepaired = None;
     for (base, found_with) in partition.corrupt_segments() {
+        // Only a closed segment can be patched.
+        if base == partition.log().closed_end() && !scrubber.other_replicas(partition).is_empty() {
+            scrubber.with_log(partition, Log::roll).await;
+        }
         let segment = partition.log().segment_range(base);
         let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.local_start()) else {
             partition.forget_corruption(base);
             continue;
         };
-        let gaps = scrubber.expected_gaps(partition).await;
+        let Some(limits) = scrubber.gap_limits(partition).await else { continue };
+        let gaps = if limits.known > base { found_with } else { Gaps::Rejected };
         let mut is_repaired = patch(scrubber, partition, segment.clone(), gaps).await;
         if is_repaired == Some(false) && found_with < gaps {
             is_repaired = patch(scrubber, partition, segment, found_with).await;
@@ -94,11 +111,7 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
     }
     let Some(gaps) = unrepaired else { return };
     let is_replaceable = can_be_replaced(scrubber, partition, gaps).await;
-    partition.set_replaceable(is_replaceable == Some(true));
-    if is_replaceable == Some(false) && partition.corrupt_segments().contains_key(&partition.log().closed_end()) {
-        // The next attempt can patch it as a closed segment.
-        scrubber.with_log(partition, Log::roll).await;
-    }
+    partition.set_replaceable(is_replaceable);
 }
 
 /// Returns whether the segment was repaired, or `None` if the local log cannot be changed now.
@@ -111,6 +124,12 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
             Verified::Intact { next_offset, .. } => next_offset,
             Verified::Corrupt { next_offset, .. } => {
+                if gaps == Gaps::Rejected
+                    && next_offset == segment.end
+                    && scrubber.differs_at(partition, next_offset).await
+                {
+                    return Some(false);
+                }
                 let range = offset.max(partition.local_start())..next_offset;
                 let Some(records) = fetch(scrubber, partition, range, gaps, max_bytes).await else {
                     return Some(false);
@@ -141,15 +160,17 @@ async fn fetch(
     gaps: Gaps,
     max_bytes: usize,
 ) -> Option<Vec<u8>> {
-    let mut records = Vec::new();
+    let (mut records, mut nodes) = (Vec::new(), scrubber.other_replicas(partition));
     'range: while !range.is_empty() {
-        for node in scrubber.other_replicas(partition) {
-            if let Ok(response) = scrubber.read_on(node, partition, range.clone(), gaps, true).await
+        for index in 0..nodes.len() {
+            if let Ok(response) = scrubber.read_on(nodes[index], partition, range.clone(), gaps, true).await
                 && records.len() + response.records.len() <= max_bytes
                 && partition.log().is_own_history(&response.records).ok()?
             {
                 records.extend_from_slice(&response.records);
                 range.start = response.next_offset;
+                // A replica with the same hole has a wrong batch at its end, so this one is asked first from now on.
+                nodes.swap(0, index);
                 continue 'range;
             }
         }
@@ -158,26 +179,42 @@ async fn fetch(
     Some(records)
 }
 
-/// Returns whether the log can be discarded and fetched again, or `None` if no other replica is in the ISR.
-async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps) -> Option<bool> {
-    let (registration, own) = (scrubber.logs.registration(partition)?, scrubber.logs.node);
+/// Returns whether the log can be discarded and fetched again.
+async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps) -> bool {
+    let Some(registration) = scrubber.logs.registration(partition) else { return false };
+    let own = scrubber.logs.node;
     if partition.is_replaceable() && registration.directory_of(own) == Some(Uuid::DIRECTORY_LOST) {
-        return Some(true);
+        return true;
     }
     let others: Vec<_> = registration.isr.iter().copied().filter(|node| *node != own).collect();
-    if others.len() < partition.min_in_sync() {
-        return (!others.is_empty()).then_some(false);
+    if others.len() < partition.others_needed() {
+        return false;
     }
+    let mut has_intact_copy = false;
     for node in others {
-        // A follower would get the gaps of its leader again.
-        if gaps == Gaps::Rejected && ![own, node].contains(&registration.leader) {
+        // The new copy comes from the leader, and any member of the ISR can succeed this one as the leader.
+        let is_source = [own, node].contains(&registration.leader);
+        if !is_source && (has_intact_copy || gaps == Gaps::Rejected) {
             continue;
         }
-        // A broker that cannot verify its log is trusted. The corrupt log is kept as a stray in any case.
-        let verified = scrubber.verify_on(node, partition, 0..partition.high_watermark(), gaps).await;
-        if matches!(verified, Ok(()) | Err(Unavailable::Unsupported)) || canary::planted("repair-trusts-the-isr") {
-            return Some(true);
+        match check_source(scrubber, partition, node).await {
+            _ if canary::planted("repair-trusts-the-isr") => return true,
+            // A broker that cannot verify its log is trusted. The corrupt log is kept as a stray in any case.
+            Ok(()) | Err(Unavailable::Unsupported) => has_intact_copy = true,
+            Err(Unavailable::Absent) if is_source => return false,
+            // A corrupt leader sends nothing beyond the corruption until it is repaired itself.
+            Err(Unavailable::Absent | Unavailable::Corrupt) => {}
         }
     }
-    Some(false)
+    has_intact_copy
+}
+
+/// Checks that another replica has this log's records, and also those in its holes.
+async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) -> Result<(), Unavailable> {
+    scrubber.compare_with(node, partition).await?;
+    for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
+        let end = partition.log().segment_range(base).map_or(base, |it| it.end.min(partition.high_watermark()));
+        scrubber.verify_on(node, partition, base..end, Gaps::Rejected).await?;
+    }
+    Ok(())
 }

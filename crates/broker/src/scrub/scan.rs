@@ -1,4 +1,4 @@
-//! The background scan: passes over the closed segments of all replicas, in the order of their names, at a limited rate.
+//! The background scan: passes over the segments of all replicas, in the order of their names, at a limited rate.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use storage::{Gaps, ScanFile, Verified};
+use storage::{GapLimits, Gaps, ScanFile, Verified};
 use types::Offset;
 
 use super::Scrubber;
+use super::compare::Finding;
 use crate::partition::Partition;
 use crate::tasks;
 
@@ -41,20 +42,20 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
 async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
     let position = scrubber.load(ScanFile::Position).await.pop_first();
     let mut partitions = scrubber.logs.partitions.all();
-    partitions.retain(|it| it.log().segment_count() > 1);
+    partitions.retain(|it| it.local_start() < it.log_end());
     partitions.sort_unstable_by(|one, other| one.log().partition().cmp(other.log().partition()));
     // A pass can take days, and must not keep the files of deleted partitions open.
     let partitions: Vec<_> = partitions.into_iter().map(|it| Arc::downgrade(&it)).collect();
     let (mut duration, mut save_at) = (Duration::ZERO, SAVE_INTERVAL);
     for partition in partitions {
         let Some(partition) = partition.upgrade() else { continue };
-        let (name, end) = (partition.log().partition(), partition.log().closed_end());
+        let (name, end) = (partition.log().partition(), partition.log_end());
         let mut offset = match &position {
             Some((saved, _)) if name < saved => continue,
             Some((saved, offset)) if name == saved => *offset,
             _ => 0,
         };
-        let mut gaps = scrubber.expected_gaps(&partition).await;
+        let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
         while let Some((next_offset, bytes)) = check(scrubber, &partition, offset..end, &mut gaps).await {
             let cost = Duration::from_secs_f64(bytes.max(MIN_READ_COST) as f64 / bytes_per_second);
             (offset, duration) = (next_offset, duration + cost);
@@ -70,14 +71,20 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
 }
 
 /// Checks the start of a range. Returns the next offset and the bytes read, or `None` if nothing is left to read.
+/// `gaps.known` rises over the inherited gaps that need no further comparison in this pass.
 pub(super) async fn check(
     scrubber: &Scrubber,
     partition: &Partition,
     range: Range<Offset>,
-    gaps: &mut Gaps,
+    gaps: &mut GapLimits,
 ) -> Option<(Offset, usize)> {
-    let range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
-    let (reason, next_offset) = match scrubber.read(partition, range.clone(), *gaps).await? {
+    let mut range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
+    let is_inherited = (gaps.known..gaps.inherited).contains(&range.start);
+    if range.start < gaps.known {
+        range.end = range.end.min(gaps.known);
+    }
+    let rule = if is_inherited { Gaps::Rejected } else { Gaps::Allowed };
+    let (reason, next_offset) = match scrubber.read(partition, range.clone(), rule).await? {
         Verified::Intact { records, next_offset } => {
             scrubber.counts.scanned_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);
             return Some((next_offset, records.len()));
@@ -85,18 +92,25 @@ pub(super) async fn check(
         Verified::Corrupt { reason, next_offset } => (reason, next_offset),
     };
     let segment = partition.log().segment_range(range.start)?;
-    let missing = range.start..next_offset;
-    if let Verified::Corrupt { .. } = scrubber.read(partition, missing.clone(), Gaps::Allowed).await? {
+    let allowed = scrubber.read(partition, range.start..next_offset, Gaps::Allowed).await?;
+    if matches!(allowed, Verified::Corrupt { .. }) {
         partition.note_corruption(segment.start, Gaps::Allowed, &reason);
         return Some((next_offset, 0));
     }
-    // A topic that was once compacted has gaps too. Records are missing if another replica has all of them.
-    for node in scrubber.other_replicas(partition) {
-        if scrubber.verify_on(node, partition, missing.start..segment.end, Gaps::Rejected).await.is_ok() {
+    // The policy can change and compaction can run during a pass.
+    gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
+    if !is_inherited || range.start < gaps.known {
+        return Some((next_offset, 0));
+    }
+    let end = segment.end.min(partition.high_watermark()).max(next_offset);
+    match scrubber.examine_gap(partition, range.start..end, gaps.inherited).await {
+        Finding::Loss => {
             partition.note_corruption(segment.start, Gaps::Rejected, &reason);
-            return Some((segment.end, 0));
+            Some((segment.end, 0))
+        }
+        Finding::Unproven(end) => {
+            gaps.known = end;
+            Some((next_offset, 0))
         }
     }
-    *gaps = Gaps::Allowed;
-    Some((next_offset, 0))
 }

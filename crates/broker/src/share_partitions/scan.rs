@@ -69,6 +69,7 @@ pub(super) fn read(
         current_leader_epoch: NO_EPOCH,
         last_fetched_epoch: NO_EPOCH,
         allows_follower: false,
+        is_estimate: false,
     };
     partition.read(&request).map_err(|error| match error {
         ReadError::Refused(code) => code,

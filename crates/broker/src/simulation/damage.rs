@@ -16,7 +16,13 @@ pub(super) enum Damage {
     RemoveClosedSegment,
     /// One bit of a closed segment changes, inside or outside the range of a CRC.
     FlipBit,
+    /// One bit of a base offset, a length, a leader epoch or a magic byte changes, in any segment.
+    FlipHeaderBit,
 }
+
+/// The bytes at the start of a batch that its CRC does not cover. The low bytes of each field count several times,
+/// because they give plausible values.
+const HEADER_BYTES: [usize; 24] = [0, 1, 2, 3, 4, 5, 6, 7, 7, 7, 7, 7, 8, 9, 10, 11, 11, 12, 13, 14, 15, 15, 15, 16];
 
 /// The segment files of a partition that are not empty, oldest first.
 pub(super) fn segments(disk: &Disk, partition: &Path) -> Vec<PathBuf> {
@@ -41,6 +47,8 @@ impl Damage {
             }
             Damage::RemoveLastSegment | Damage::TruncateTail => last,
             Damage::RemoveClosedSegment | Damage::FlipBit => &closed[below(closed.len())?],
+            Damage::FlipHeaderBit if below(2)? == 0 => last,
+            Damage::FlipHeaderBit => &segments[below(segments.len())?],
         };
         if matches!(self, Damage::RemoveLastSegment | Damage::RemoveClosedSegment) {
             disk.remove_file(path).expect("a segment can be removed");
@@ -56,7 +64,8 @@ impl Damage {
             file.set_len(start as u64).expect("a segment can be truncated");
             format!("{} is truncated to {batch} batches", path.display())
         } else {
-            let byte = below(sizes[batch])?;
+            let byte =
+                if self == Damage::FlipBit { below(sizes[batch])? } else { HEADER_BYTES[below(HEADER_BYTES.len())?] };
             let flipped = [bytes[start + byte] ^ (1 << below(8)?)];
             file.write_all_at(&[IoSlice::new(&flipped)], (start + byte) as u64).expect("a segment can be written");
             format!("{} has a flipped bit in byte {byte} of batch {batch}", path.display())

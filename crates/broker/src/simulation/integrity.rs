@@ -1,5 +1,7 @@
 //! Directed and seeded runs for copies of truncated records, compaction with absent replicas, and repairs.
 
+mod gaps;
+
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;

@@ -9,6 +9,7 @@ use tiering::{Chain, Segment, State, epochs_within};
 use types::{Offset, Uuid};
 
 use super::leader::{Draft, Leader, READ_BYTES};
+use crate::partition::gaps;
 use crate::remote::RemoteError;
 use crate::tasks;
 
@@ -109,8 +110,12 @@ impl Leader<'_> {
 
     async fn upload_local(&self, draft: &Draft) -> Result<(), RemoteError> {
         let (mut upload, mut offset, end) = (self.begin_upload(draft).await?, draft.segment.start, draft.segment.end);
-        let mut gaps = if self.partition.log().options().compact { Gaps::Allowed } else { Gaps::Rejected };
+        let log = self.partition.log().clone();
+        let directory = self.remote.logs.directories.at(self.partition.directory()).cloned();
+        let mut known = self.remote.blocking(move || gaps::explained(&log, directory.as_deref())).await?.known;
         while offset < end {
+            // Inherited gaps may be losses. An upload would make them permanent.
+            let (gaps, end) = if offset < known { (Gaps::Allowed, end.min(known)) } else { (Gaps::Rejected, end) };
             let log = self.partition.log().clone();
             match self.remote.blocking(move || log.read_verified(offset..end, READ_BYTES, gaps)).await? {
                 Verified::Intact { records, next_offset } => {
@@ -119,7 +124,7 @@ impl Leader<'_> {
                 }
                 // A topic that was once compacted has gaps too.
                 Verified::Corrupt { .. } if gaps == Gaps::Rejected && !self.is_dense_elsewhere(offset, end).await => {
-                    gaps = Gaps::Allowed
+                    known = end
                 }
                 Verified::Corrupt { reason, .. } => {
                     self.partition.note_corruption(draft.segment.start, gaps, &reason);

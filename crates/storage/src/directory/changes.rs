@@ -12,7 +12,7 @@ use runtime::Disk;
 use types::Offset;
 
 use crate::format::logs_checkpoint::{ClosedLog, Summary};
-use crate::log::Changes;
+use crate::log::{Changes, is_gap_marker};
 use crate::names;
 
 /// The files of a partition directory.
@@ -32,7 +32,9 @@ impl Listing {
         let (mut described, mut segments) = (Vec::new(), Vec::new());
         for (entry, stamp) in entries.iter().filter(|(entry, _)| !entry.is_dir) {
             described.extend_from_slice(entry.name.as_bytes());
-            described.push(0);
+            // Earlier versions get another fingerprint. They then load the log from its files and remove the marker,
+            // which their appends and compactions would leave outdated.
+            described.push(u8::from(is_gap_marker(&entry.name)));
             described.extend([entry.length, stamp.id, stamp.modified_ns as u64].map(u64::to_be_bytes).as_flattened());
             if let Some((base_offset, names::LOG)) = names::parse_file_name(&entry.name) {
                 segments.push((base_offset, entry.length));

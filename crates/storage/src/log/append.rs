@@ -1,5 +1,6 @@
 //! Appends: a leader's, which get their offsets here, and those of followers and of the metadata log, which carry them.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use batch::{BatchError, Batches, Header, TimestampType};
@@ -8,7 +9,7 @@ use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
 use super::group::{Group, Outcome};
 use super::writer::OpenLog;
-use super::{Append, AppendInfo, Log, LogOptions, Origin};
+use super::{Append, AppendInfo, GapLimits, Log, LogOptions, Origin};
 use crate::error::StorageError;
 
 /// A batch that has its place in the log and waits for its write.
@@ -198,18 +199,29 @@ impl Log {
 
     /// Appends what a follower fetched: whole batches with their offsets. What lies behind the last whole batch is ignored, and
     /// so is everything from the first batch on whose epoch is above `leader_epoch`: it belongs to a leader that this follower
-    /// has not met yet. `None` where nothing was appended.
+    /// has not met yet. `None` where nothing was appended. The caller vouches for any gaps, and the log records them.
     pub fn append_as_follower(
         &self,
         records: &Bytes,
         leader_epoch: LeaderEpoch,
     ) -> Result<Option<AppendInfo>, StorageError> {
-        self.append_placed(records, Origin::Replication, leader_epoch)
+        self.append_with_gaps(records, leader_epoch, |gap| Some(GapLimits { known: gap.end, inherited: 0 }))
+    }
+
+    /// Like [`Log::append_as_follower`], but `explain` gets each gap. It returns limits that cover the gap, or `None`
+    /// to reject the batches.
+    pub fn append_with_gaps(
+        &self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+        explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
+    ) -> Result<Option<AppendInfo>, StorageError> {
+        self.append_placed(records, Origin::Replication, leader_epoch, explain)
     }
 
     /// Appends what the leader of the metadata log made: whole batches that continue the log without a gap, all of this epoch.
     pub fn append_metadata(&self, records: &Bytes, epoch: LeaderEpoch) -> Result<Option<AppendInfo>, StorageError> {
-        self.append_placed(records, Origin::RaftLeader, epoch)
+        self.append_placed(records, Origin::RaftLeader, epoch, |_| None)
     }
 
     fn append_placed(
@@ -217,6 +229,7 @@ impl Log {
         records: &Bytes,
         origin: Origin,
         epoch: LeaderEpoch,
+        explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
     ) -> Result<Option<AppendInfo>, StorageError> {
         let batches = check_placed(records, origin, epoch)?;
         let (Some((first, _)), Some((last, _))) = (batches.first(), batches.last()) else { return Ok(None) };
@@ -225,9 +238,11 @@ impl Log {
         let open = self.opened(&mut writer)?;
         let mut group = Group::new(self.log_end_offset(), open);
         let log_end = group.next_offset;
-        let gap = origin == Origin::RaftLeader && info.base_offset != log_end;
-        if info.base_offset < log_end || gap {
+        if info.base_offset < log_end {
             return Err(StorageError::UnexpectedOffset { first: info.base_offset, last: info.last_offset, log_end });
+        }
+        if let Some(limits) = limits_for_gaps(&batches, log_end, explain)? {
+            self.raise_gap_limits(limits)?;
         }
         let options = self.options.load();
         for (header, body) in batches {
@@ -276,6 +291,26 @@ fn check_epoch(header: &Header, expected: LeaderEpoch) -> Result<(), StorageErro
     if batch == expected { Ok(()) } else { Err(StorageError::UnexpectedEpoch { batch, expected }) }
 }
 
+/// The limits that a log needs before it takes these batches; `None` if they continue it without a gap.
+fn limits_for_gaps(
+    batches: &[(Header, Bytes)],
+    mut log_end: Offset,
+    mut explain: impl FnMut(Range<Offset>) -> Option<GapLimits>,
+) -> Result<Option<GapLimits>, StorageError> {
+    let mut limits: Option<GapLimits> = None;
+    for (header, _) in batches {
+        let (first, last) = (header.base_offset(), header.last_offset());
+        // A compressed message of format 0 or 1 names only its last offset.
+        if first > log_end && !header.is_legacy() {
+            let needed = explain(log_end..first).filter(|limits| first <= limits.end());
+            let needed = needed.ok_or(StorageError::UnexpectedOffset { first, last, log_end })?;
+            limits = Some(needed.merge(limits.unwrap_or_default()));
+        }
+        log_end = header.next_offset();
+    }
+    Ok(limits)
+}
+
 /// The batches in these bytes, checked one by one and against each other.
 fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<Vec<(Header, Bytes)>, StorageError> {
     let mut placed: Vec<(Header, Bytes)> = Vec::new();
@@ -293,10 +328,9 @@ fn check_placed(records: &Bytes, origin: Origin, epoch: LeaderEpoch) -> Result<V
             break;
         }
         let log_end = placed.last().map_or(0, |(before, _)| before.next_offset());
-        let gap = origin == Origin::RaftLeader && !placed.is_empty() && batch.base_offset() != log_end;
         // The CRC does not cover the base offset, and `next_offset` saturates.
         let overflows = batch.next_offset() == Offset::MAX;
-        if batch.base_offset() < log_end || batch.last_offset_delta() < 0 || gap || overflows {
+        if batch.base_offset() < log_end || batch.last_offset_delta() < 0 || overflows {
             let (first, last) = (batch.base_offset(), batch.last_offset());
             return Err(StorageError::UnexpectedOffset { first, last, log_end });
         }

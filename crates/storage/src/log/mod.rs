@@ -15,7 +15,9 @@ mod bookmarks;
 mod checkpoint;
 mod compaction;
 mod discarded;
+mod gaps;
 mod group;
+mod header_check;
 mod headroom;
 mod index_check;
 mod leader_epochs;
@@ -55,6 +57,7 @@ use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 pub use append::Queued;
 pub use checkpoint::Checkpoint;
 pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, CleanerPosition, Purged, StreamCleaner};
+pub use gaps::GapLimits;
 pub use memory::LogMemory;
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
@@ -67,6 +70,7 @@ pub use truncate::Truncated;
 pub use verify::{Gaps, Verified};
 
 pub(crate) use discarded::CopySource;
+pub(crate) use gaps::is_gap_marker;
 pub(crate) use recovery::{Changes, Hints, load};
 pub(crate) use relocate::Relocation;
 
@@ -192,6 +196,7 @@ pub struct Log {
     is_padded: AtomicBool,
     bookmarks: bookmarks::Bookmarks,
     purged: compaction::PurgedFile,
+    gaps: gaps::GapMarker,
     start: start::Start,
     /// Counts checkpoints, and is held during one.
     checkpoints: Mutex<u8>,
@@ -283,6 +288,7 @@ impl Log {
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),
             start: start::Start::default(),
+            gaps: gaps::GapMarker::new(summary.segments.last().map(|_| summary.log_end)),
             slow_until: AtomicU64::new(0),
             refusals: admission::Refusals::default(),
             producer_count: AtomicUsize::new(0),

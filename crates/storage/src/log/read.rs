@@ -1,7 +1,8 @@
 //! Reads: whole batches of one segment, as a slice of its file.
 //!
 //! Those who follow the newest records ask for an offset where an append ended, and get everything up to another such offset:
-//! the tail cache has both positions, and usually the bytes. Others find theirs through the offset index.
+//! the tail cache has both positions, and usually the bytes. Others find theirs through the offset index. The headers of
+//! batches that come from the file are checked (`header_check`).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use runtime::{FileSlice, socket};
 use types::Offset;
 
 use super::Log;
+use super::header_check::Span;
 use super::state::{LogState, Mark};
 use super::tail::Tail;
 use crate::error::StorageError;
@@ -82,16 +84,15 @@ impl Found {
         }
         Ok(fitting)
     }
+}
 
-    fn check_first_batch(&self, segment: &Segment) -> Result<(), StorageError> {
-        let mut batches = WholeBatches::new(segment.file()?, self.start, self.end).reading(batch::HEADER_LENGTH);
-        match batches.next().map_err(|error| segment.failed("read", error))? {
-            Step::Batch(position, batch) => {
-                batch.check_crc().map_err(|error| segment.damaged(position, error.to_string()))
-            }
-            Step::Broken(position, reason) => Err(segment.damaged(position, reason)),
-            Step::End => Ok(()),
-        }
+fn check_first_batch(segment: &Segment, slice: &FileSlice) -> Result<(), StorageError> {
+    let end = slice.position + u64::from(slice.length);
+    let mut batches = WholeBatches::new(slice.file.clone(), slice.position, end).reading(batch::HEADER_LENGTH);
+    match batches.next().map_err(|error| segment.failed("read", error))? {
+        Step::Batch(position, batch) => batch.check_crc().map_err(|error| segment.damaged(position, error.to_string())),
+        Step::Broken(position, reason) => Err(segment.damaged(position, reason)),
+        Step::End => Ok(()),
     }
 }
 
@@ -103,6 +104,30 @@ impl Log {
         max_bytes: u32,
         min_one_batch: bool,
         isolation: Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        self.read_slice(from, max_bytes, min_one_batch, isolation, true)
+    }
+
+    /// Like [`Log::read`], but the batch headers are not checked. The result is only good for its size, which a delayed
+    /// fetch needs after every append.
+    pub fn measure(
+        &self,
+        from: Offset,
+        max_bytes: u32,
+        min_one_batch: bool,
+        isolation: Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        self.read_slice(from, max_bytes, min_one_batch, isolation, false)
+    }
+
+    #[inline]
+    fn read_slice(
+        &self,
+        from: Offset,
+        max_bytes: u32,
+        min_one_batch: bool,
+        isolation: Isolation,
+        checks_headers: bool,
     ) -> Result<ReadResult, StorageError> {
         let (mut result, limit, rest) = self.state.peek(|state| {
             if from < state.log_start || from > state.end.offset || (self.is_tiered() && from < state.local_start()) {
@@ -137,31 +162,39 @@ impl Log {
             ControlFlow::Break(slice) => return Ok(ReadResult { slice, next_offset: limit.offset, ..result }),
             ControlFlow::Continue(state) => state,
         };
-        let Some(found) = state.find(from, limit)? else { return Ok(result) };
-        let segment = &state.segments[found.index];
-        let (length, next_offset) = state.fit(&found, limit, max_bytes, min_one_batch)?;
-        if length == 0 {
-            if min_one_batch {
-                found.check_first_batch(segment)?;
+        let span = match state.search(from, limit, max_bytes, min_one_batch) {
+            Ok(Some(span)) if span.length == 0 && !min_one_batch => return Ok(result),
+            Ok(Some(span)) if span.length > 0 && span.next_offset > from => {
+                (!checks_headers || self.has_sound_headers(&state, span, from..limit.offset)?).then_some(span)
             }
-            return Ok(result);
-        }
-        if next_offset <= from {
-            let reason = format!("the batch after offset {from} goes back to offset {next_offset}");
-            return Err(segment.damaged(found.start, reason));
-        }
-        let slice = FileSlice { file: segment.file_to_send()?, position: found.start, length, bytes: None };
+            // A corrupt header can mislead the search.
+            Ok(_) | Err(StorageError::Damaged { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        let verified = match span {
+            Some(_) => None,
+            None => self.verified_span(from..limit.offset, max_bytes, min_one_batch)?,
+        };
+        let (state, span) = match (span, &verified) {
+            (Some(span), _) => (&*state, span),
+            (None, Some((state, span))) => (&**state, *span),
+            (None, None) => return Ok(result),
+        };
+        let Span { index, position, length, next_offset } = span;
+        debug_assert!(from < next_offset);
+        let segment = &state.segments[index];
+        let slice = FileSlice { file: segment.file_to_send()?, position, length, bytes: None };
         if from < self.recovery_point() {
             // Nobody waits for the disk here. Who asks again has just brought the batch into memory.
             self.bookmarks.note(from, next_offset, || match socket::is_cached(&slice) {
-                true => found.check_first_batch(segment).map(|()| true),
+                true => check_first_batch(segment, &slice).map(|()| true),
                 false => Ok(false),
             })?;
         }
         result.slice = Some(slice);
         result.next_offset = next_offset;
         if isolation == Isolation::LastStable {
-            result.aborted = state.aborted(found.index, from, next_offset)?;
+            result.aborted = state.aborted(index, from, next_offset)?;
         }
         Ok(result)
     }
@@ -191,8 +224,10 @@ impl Log {
             }
             let file = active.file_if_ready((isolation == Isolation::LastStable).then_some(from))?;
             let bytes = state.tail.bytes_between(position, end.position);
-            // The search checks old bytes of the file for corruption.
-            (bytes.is_some() || from >= self.recovery_point()).then_some(FileSlice { file, position, length, bytes })
+            // The search checks bytes of the file for corruption. Replication of new records goes without that: they
+            // were just written, and the follower checks them.
+            let is_new = from >= state.high_watermark.offset && from >= self.recovery_point();
+            (bytes.is_some() || is_new).then_some(FileSlice { file, position, length, bytes })
         });
         match slice {
             Some(_) => ControlFlow::Break(slice),
@@ -210,6 +245,19 @@ impl Log {
 }
 
 impl LogState {
+    /// The batches from this offset on that fit. The span is empty if the first one does not.
+    fn search(
+        &self,
+        from: Offset,
+        limit: Mark,
+        max_bytes: u32,
+        min_one_batch: bool,
+    ) -> Result<Option<Span>, StorageError> {
+        let Some(found) = self.find(from, limit)? else { return Ok(None) };
+        let (length, next_offset) = self.fit(&found, limit, max_bytes, min_one_batch)?;
+        Ok(Some(Span { index: found.index, position: found.start, length, next_offset }))
+    }
+
     /// The batch that holds this offset, or the first after it.
     fn find(&self, from: Offset, limit: Mark) -> Result<Option<Found>, StorageError> {
         let Some(mut index) = self.floor(from).or(Some(0)).filter(|_| !self.segments.is_empty()) else {

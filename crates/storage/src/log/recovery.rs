@@ -4,7 +4,7 @@
 //!
 //! 1. Reading begins at the newest producer snapshot that is not above the recovery point, which is where the last full checkpoint
 //!    took one. Segments before that are left alone, apart from indexes that are missing or invalid.
-//! 2. Every batch from there on is read: format, length, CRC, and offsets that never fall. The first one that is not as
+//! 2. Every batch from there on is read: format, length, CRC, and offsets without an overlap or an unrecorded gap. The first one that is not as
 //!    it should be ends the log, and so do a tail of zeros and a gap that a loss of power left between two segments (`seams`); later
 //!    segments are removed. Intact batches behind a corrupt one are copied first (`discarded`).
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
@@ -14,6 +14,8 @@
 //!
 //! Recovering twice, or being interrupted in between, ends in the same state.
 
+mod header_fields;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use runtime::Entry;
 use types::{CLUSTER_METADATA, LeaderEpoch, NO_EPOCH, Offset, Uuid, canary};
 
 use super::discarded::{CopySource, Keep, intact_batches};
+use super::gaps::GapLimits;
 use super::index_check::repair_indexes;
 use super::leader_epochs::{read_epochs, with_earlier_epochs};
 use super::replay::{apply, newest_snapshot, snapshot_offsets};
@@ -97,6 +100,7 @@ pub(crate) fn load(
         options,
         keep,
         hints,
+        gap_limits: GapLimits::in_files(&files),
         synced,
         epochs,
         file_epochs,
@@ -163,6 +167,8 @@ struct Recovery<'a> {
     options: &'a LogOptions,
     keep: Keep<'a>,
     hints: Hints,
+    /// `None` if the log does not record its gaps.
+    gap_limits: Option<GapLimits>,
     /// The recovery point in the checkpoint file. Above the one in `hints` if the last segment was replaced.
     synced: Offset,
     epochs: Epochs,
@@ -207,7 +213,8 @@ impl Recovery<'_> {
             }
         }
         self.end = end;
-        Ok(true)
+        // A clean stop flushes the whole log, so another end can come from a corrupt base offset.
+        Ok(self.gap_limits.is_none() || end == self.hints.recovery_point)
     }
 
     /// Reads everything from the newest usable snapshot on, and cuts off what is not whole.
@@ -292,7 +299,7 @@ impl Recovery<'_> {
         producers: &mut Producers,
     ) -> Result<SegmentEnd, StorageError> {
         let size = segment.size();
-        let Trusted { mut index, mut aborted, start, files } = trusted_part(segment, from)?;
+        let Trusted { mut index, mut aborted, start, files, .. } = trusted_part(segment, from)?;
         let mut batches = WholeBatches::new(segment.file()?, start, size);
         let mut position = start;
         let mut expected = segment.base_offset;
@@ -304,6 +311,18 @@ impl Recovery<'_> {
                 Step::Broken(..) if self.cut_padding(segment, position, expected)? => break None,
                 Step::Broken(_, reason) => break Some(reason),
             };
+            let header = *batch.header();
+            let place = (&**segment, position);
+            // The first batch after an index entry has no known predecessor.
+            if header.base_offset() != expected && (position > start || start == 0) && batch.crc_is_valid() {
+                if self.restore_base_offset(place, &header, expected)? {
+                    batches = WholeBatches::new(segment.file()?, position, size);
+                    continue;
+                }
+                if let Some(reason) = self.check_gap(place, &header, expected)? {
+                    break Some(reason);
+                }
+            }
             // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
             let min_epoch = if *self.home.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
@@ -315,7 +334,10 @@ impl Recovery<'_> {
             epoch = batch.leader_epoch();
             // Of the epochs before the log's start nothing is kept, and what is kept must not suffer from them.
             let counts = batch.last_offset() >= self.hints.log_start;
-            if counts && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch) {
+            if counts
+                && self.epochs.epoch_of(batch.base_offset().max(self.hints.log_start)) != Some(epoch)
+                && !self.has_corrupt_epoch(place, &header)?
+            {
                 self.epochs.assign(epoch, batch.base_offset());
             }
             if batch.last_offset() >= from {

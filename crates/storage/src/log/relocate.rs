@@ -276,6 +276,9 @@ impl Copy<'_> {
         if let Some(purged) = log.home.read_if_there(names::PURGED)? {
             self.write(names::PURGED, &purged)?;
         }
+        for marker in log.gap_markers()? {
+            self.write(&marker, &[])?;
+        }
         self.write(names::EPOCHS, &log.with_epochs(|epochs| epochs.encode())?)?;
         future.sync_names()?;
         Ok(log.settle(self.relocation, true)?)

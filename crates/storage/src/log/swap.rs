@@ -3,7 +3,7 @@
 use runtime::{Entry, Open};
 use types::Offset;
 
-use super::seams;
+use super::{is_gap_marker, seams};
 use crate::error::StorageError;
 use crate::names;
 use crate::segment::{Headers, Home, Step};
@@ -29,7 +29,8 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
     for entry in entries {
         let name = entry.name.as_str();
         let others = [names::DELETED_CHECKPOINT, names::UNSYNCED];
-        let deleted = name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other));
+        let deleted =
+            name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other)) && !is_gap_marker(name);
         // A swap beside files that are not finished belongs to the same interrupted step.
         let unfinished_swap = name.ends_with(names::SWAP)
             && first_cleaned.is_some_and(|first| offset_of(name).is_some_and(|offset| offset >= first));

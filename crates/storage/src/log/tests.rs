@@ -6,6 +6,7 @@ mod changes;
 mod checkpoints;
 mod concurrent;
 mod epochs;
+mod gaps;
 pub(super) mod moves;
 mod old_formats;
 mod padding;

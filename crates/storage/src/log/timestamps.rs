@@ -40,7 +40,7 @@ impl Log {
             let near = segment.offset_before(timestamp)?.max(state.log_start);
             let start = segment.position_before(near)?;
             if let Some(found) =
-                first_record(&state, index, start, |batch| batch >= timestamp, timestamp, max_unpacked_bytes)?
+                first_record(self, &state, index, start, |batch| batch >= timestamp, timestamp, max_unpacked_bytes)?
             {
                 return Ok(Some(found));
             }
@@ -64,10 +64,11 @@ impl Log {
                 break;
             }
             let start = segment.position_before(offset.max(state.log_start))?;
-            let found = match first_record(&state, index, start, |batch| batch == bound, bound, max_unpacked_bytes)? {
-                None => newest_in_segment(&state, index, max_unpacked_bytes)?,
-                found => found,
-            };
+            let found =
+                match first_record(self, &state, index, start, |batch| batch == bound, bound, max_unpacked_bytes)? {
+                    None => newest_in_segment(&state, index, max_unpacked_bytes)?,
+                    found => found,
+                };
             newest = newest.into_iter().chain(found).max_by_key(rank);
         }
         Ok(newest)
@@ -116,6 +117,7 @@ fn newest_in_segment(
 
 /// The first record from this position on that is not older than `timestamp`, in the first batches whose highest time fits.
 fn first_record(
+    log: &Log,
     state: &LogState,
     index: usize,
     start: u64,
@@ -136,6 +138,7 @@ fn first_record(
                     if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
                 if found.is_some() {
+                    log.check_offsets(state, (index, position), &header)?;
                     return Ok(found);
                 }
             }

@@ -16,6 +16,8 @@ pub(super) struct Trusted {
     pub(super) aborted: Vec<AbortedTransaction>,
     /// Where reading begins.
     pub(super) start: u64,
+    /// The relative offset that the index has for the batch there.
+    start_offset: Option<i64>,
     /// What the files hold; `None` where they hold anything else, too.
     pub(super) files: Option<Files>,
 }
@@ -49,7 +51,11 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     let mut trusted = segment.with_index(|index| trusted_index(index, relative)).unwrap_or_default();
     let first = Headers::new(segment.file()?, trusted.start, segment.size()).next();
     let leads_to_a_batch = match first.map_err(|error| segment.failed("read", error))? {
-        Step::Batch(_, header) => header.base_offset() >= segment.base_offset && header.base_offset() <= from,
+        // The scan has no batch before this one with which to compare its base offset.
+        Step::Batch(_, header) => {
+            (segment.base_offset..=from).contains(&header.base_offset())
+                && trusted.start_offset.is_none_or(|indexed| header.last_offset() - segment.base_offset <= indexed)
+        }
         Step::End | Step::Broken(..) => false,
     };
     if !leads_to_a_batch {
@@ -85,5 +91,7 @@ fn trusted_index(index: &mut MemoryIndex, relative: i64) -> Trusted {
     index.largest = index.times.last().copied();
     // The last entry is made again by the batch that it points to.
     index.unindexed = if start.is_some() { u64::MAX / 2 } else { 0 };
-    Trusted { index, aborted: Vec::new(), start: start.map_or(0, |entry| u64::from(entry.position)), files }
+    let start_offset = start.map(|entry| i64::from(entry.relative_offset));
+    let start = start.map_or(0, |entry| u64::from(entry.position));
+    Trusted { index, aborted: Vec::new(), start, start_offset, files }
 }

@@ -6,12 +6,14 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use batch::{BatchView, HEADER_LENGTH, Header};
 use types::{NO_EPOCH, Offset, canary};
 
 use super::Log;
+use super::state::LogState;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::segment::{Segment, Window};
@@ -24,7 +26,7 @@ const MAGIC_AT: usize = 16;
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gaps {
-    /// Compaction may have left them.
+    /// They are missing records, unless the log has recorded that it may have gaps there.
     Allowed,
     /// They are missing records.
     Rejected,
@@ -49,6 +51,16 @@ pub enum Verified {
     },
 }
 
+/// A verified read and its place in the log.
+pub(super) struct Located {
+    pub(super) verified: Verified,
+    pub(super) state: Arc<LogState>,
+    /// The index of the segment.
+    pub(super) index: usize,
+    /// The position of the first batch, or of the corruption.
+    pub(super) position: u64,
+}
+
 impl Log {
     /// The base offset of the active segment.
     pub fn closed_end(&self) -> Offset {
@@ -67,6 +79,10 @@ impl Log {
     /// Reads about `max_bytes` of one segment from the start of a range that is not empty. A read error counts as
     /// corruption, so that one bad sector does not take the log directory offline.
     pub fn read_verified(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Verified, StorageError> {
+        self.verify(range, max_bytes, gaps).map(|read| read.verified)
+    }
+
+    pub(super) fn verify(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Located, StorageError> {
         self.home.check()?;
         let (state, truncations) = {
             // A truncation counts itself and publishes the shorter log under this lock.
@@ -80,24 +96,30 @@ impl Log {
         };
         let (segment, size) = (&state.segments[index], state.size_of(index));
         let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
+        let limits = self.gap_limits()?;
         let mut walk = Walk {
             window: Window::new(segment.file_to_send()?, size, CHUNK),
             epochs: self.with_epochs(Epochs::clone)?,
             last_indexed: segment.largest_timestamp()?.map_or(-1, |(_, offset)| offset),
-            is_compacted: self.options.load().compact,
+            compacted_end: limits.known,
+            gaps_end: if gaps == Gaps::Allowed { limits.end().max(log_start) } else { 0 },
             size,
             limit,
             position: 0,
+            start: 0,
             end: segment.base_offset,
             follows_other_epoch: false,
         };
         walk.seek(segment, offset)?;
         let until = range.end.min(limit);
-        let verified = walk.read(offset..until, max_bytes, gaps).unwrap_or_else(|error| Verified::Corrupt {
+        let verified = walk.read(offset..until, max_bytes).unwrap_or_else(|error| Verified::Corrupt {
             reason: format!("cannot read the segment: {error}"),
             next_offset: until,
         });
-        if self.truncations.load(Ordering::Acquire) == truncations { Ok(verified) } else { Err(out_of_range) }
+        if self.truncations.load(Ordering::Acquire) != truncations {
+            return Err(out_of_range);
+        }
+        Ok(Located { verified, state, index, position: walk.start })
     }
 }
 
@@ -113,11 +135,16 @@ struct Walk {
     epochs: Epochs,
     /// The last offset in the time index. The segment had a batch there.
     last_indexed: Offset,
-    is_compacted: bool,
+    /// Gaps are to be expected below this offset.
+    compacted_end: Offset,
+    /// A gap that ends after this offset is corruption.
+    gaps_end: Offset,
     size: u64,
     /// The base offset of the next segment.
     limit: Offset,
     position: u64,
+    /// The position after the last batch that precedes the result.
+    start: u64,
     /// The offset after the last intact batch.
     end: Offset,
     follows_other_epoch: bool,
@@ -146,26 +173,38 @@ impl Walk {
         self.follows_other_epoch = has_other_epoch(&self.epochs, header);
     }
 
-    fn read(&mut self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> io::Result<Verified> {
+    fn read(&mut self, range: Range<Offset>, max_bytes: usize) -> io::Result<Verified> {
         let (mut records, mut offset) = (Vec::new(), range.start);
         while offset < range.end && records.len() < max_bytes.max(1) {
+            if records.is_empty() {
+                self.start = self.position;
+            }
             let (header, fault) = self.next_intact()?;
+            // The batches of one result are adjacent in the file.
+            if fault.is_some() && !records.is_empty() {
+                break;
+            }
             let base = header.map_or(self.limit, |header| header.base_offset());
             // A compressed message of format 0 or 1 names only its last offset.
-            let is_gap = gaps == Gaps::Rejected && !header.is_some_and(|header| header.is_legacy());
+            let is_gap = base > self.gaps_end && !header.is_some_and(|header| header.is_legacy());
             let is_cut_off = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
             if base > offset && (fault.is_some() || is_gap || is_cut_off) {
                 if offset > range.start {
                     break;
                 }
+                // Inside a segment, it is the base offset of the batch after the gap that is wrong.
+                let end = header.filter(|_| fault.is_none()).map_or(base, |header| header.next_offset());
                 let reason = fault.unwrap_or_else(|| format!("offsets {offset} to {} are missing", base - 1));
-                return Ok(Verified::Corrupt { reason, next_offset: base.min(range.end) });
+                return Ok(Verified::Corrupt { reason, next_offset: end.min(range.end) });
             }
             let Some(header) = header.filter(|_| base < range.end) else {
                 offset = range.end;
                 break;
             };
             if header.next_offset() > offset {
+                if records.is_empty() {
+                    self.start = self.position;
+                }
                 let bytes = self.window.at(self.position, header.size())?;
                 records.extend_from_slice(bytes.get(..header.size()).ok_or(io::ErrorKind::UnexpectedEof)?);
                 offset = header.next_offset();
@@ -182,7 +221,7 @@ impl Walk {
             let (reason, skipped) = match self.batch_at(self.position)? {
                 Err(reason) => (reason, 1),
                 Ok(header) => {
-                    let must_adjoin = has_overlap || (fault.is_some() && !self.is_compacted);
+                    let must_adjoin = has_overlap || (fault.is_some() && self.end >= self.compacted_end);
                     let Some(reason) = self.misfit(&header, must_adjoin)? else { return Ok((Some(header), fault)) };
                     has_overlap = true;
                     (reason, header.size() as u64)

@@ -167,6 +167,7 @@ impl Log {
         let options = self.options.load();
         self.with_epochs(|_| ())?;
         if let Some(segment) = state.active() {
+            self.create_gap_marker()?;
             segment.load_index()?;
             let active = self.open_active(segment.clone(), state.size_of(state.segments.len() - 1))?;
             let Resting { producers, counted } = match resting.take() {
@@ -182,6 +183,7 @@ impl Log {
         }
         self.home.make()?;
         self.home.write_identity(self.topic_id)?;
+        self.create_gap_marker()?;
         let producers = Producers::new(state.end.offset, options.max_producers);
         let active = self.begin_segment(state.end.offset, |segments, segment| {
             segments.push(segment);

@@ -4,6 +4,7 @@
 //! them from their files. Files are opened at the first use and can be let go.
 
 mod aborted;
+mod checked;
 mod cleaned;
 mod health;
 mod home;
@@ -21,6 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, File, Open};
 use types::{NO_TIMESTAMP, Offset, TimestampMs};
 
+pub(crate) use checked::FileVersion;
 pub(crate) use cleaned::{CleanedSegment, FinishedSegment};
 pub(crate) use health::Health;
 pub use health::Room;
@@ -46,6 +48,7 @@ pub(crate) struct Segment {
     parts: RwLock<Parts>,
     /// Held while index entries are written or evicted.
     index_files: Mutex<()>,
+    pub(crate) checked: checked::Checked,
 }
 
 /// What is open or in memory.
@@ -87,6 +90,7 @@ impl Segment {
             size: AtomicU64::new(size),
             parts: RwLock::new(parts),
             index_files: Mutex::new(()),
+            checked: checked::Checked::default(),
         }
     }
 

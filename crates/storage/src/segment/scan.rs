@@ -78,6 +78,11 @@ impl Headers {
         Headers { window: Window::new(file, end, HEADER_CHUNK), position }
     }
 
+    /// Sets the number of bytes that the next reads take from the file.
+    pub(crate) fn read_at_once(&mut self, bytes: usize) {
+        self.window.chunk = bytes;
+    }
+
     /// The next header.
     pub(crate) fn next(&mut self) -> io::Result<Step<Header>> {
         let (position, end) = (self.position, self.window.end);

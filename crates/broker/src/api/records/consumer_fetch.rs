@@ -103,7 +103,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn read(&self, partitions: &mut ConsumerPartitions) -> Pass {
+    pub(super) fn read(&self, partitions: &mut ConsumerPartitions, is_estimate: bool) -> Pass {
         let mut pass = Pass { is_urgent: partitions.len() == 0, ..Pass::default() };
         partitions.retain_active(|key, topic, slot, waiter| {
             let (wanted, mut may_redirect) = (&slot.wanted, false);
@@ -128,6 +128,7 @@ impl Reader<'_> {
                         max_bytes: if preferred_replica.is_some() { 0 } else { room },
                         at_least_one: pass.bytes == 0 && preferred_replica.is_none(),
                         allows_follower: self.allows_follower,
+                        is_estimate,
                         isolation: self.isolation,
                         current_leader_epoch: wanted.current_leader_epoch,
                         last_fetched_epoch: wanted.last_fetched_epoch,

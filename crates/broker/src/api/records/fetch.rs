@@ -139,8 +139,11 @@ async fn read_or_wait(
             if parked.is_none() || partitions.authorized_for != reader.context.session.id() {
                 reader.authorize(partitions, is_consumer);
             }
-            let pass = reader.read(partitions);
+            // A fetch that waits for many bytes wakes at every append, and must not check the same batches each time.
+            let is_estimate = parked.is_some() && !is_expired && min_bytes > 1;
+            let pass = reader.read(partitions, is_estimate);
             if is_expired || pass.is_urgent || pass.bytes >= min_bytes {
+                let pass = if is_estimate { reader.read(partitions, false) } else { pass };
                 return respond(partitions, pass);
             }
             (partitions.waiter.clone(), partitions.len())

@@ -20,6 +20,7 @@ use super::fetch::{self, Found, Slices};
 use super::leader_hints;
 use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use crate::node::Node;
+use crate::partition::gaps;
 use crate::partition::{ChangedSlots, LOG_START_TAG, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
 use crate::peers::SOFTWARE_NAME;
 use crate::quotas::Throttle;
@@ -293,6 +294,8 @@ fn respond(
             let purged = sending.and_then(|it| it.partition.purged_field(slot.wanted.fetch_offset));
             let start =
                 slot.subscription.as_ref().filter(|_| has_new_start).map(|it| it.partition.explained_log_start());
+            let gap_limits = slot.subscription.as_ref().filter(|_| found.length() > 0 || has_references(slot));
+            let gap_limits = gap_limits.and_then(|it| it.partition.gap_limits_from(slot.wanted.fetch_offset));
             let referral = slot.referral.take().filter(|_| matches!(found, Found::Data(_)));
             let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
             if let Some(purged) = purged {
@@ -300,6 +303,9 @@ fn respond(
             }
             if let Some(start) = start.filter(|it| it.deletion.is_some()) {
                 response.unknown_tags.push(LOG_START_TAG, start.encode());
+            }
+            if let Some(limits) = gap_limits {
+                gaps::encode(limits, &mut response.unknown_tags);
             }
             if let Some(referral) = referral {
                 response.unknown_tags.push(REFERRAL_TAG, referral.encode());

@@ -9,7 +9,7 @@ use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::{ReplicaQuery, ReplicaReport};
 
-use crate::partition::{Durability, LOG_START_TAG, LogStart, Partition};
+use crate::partition::{Durability, LOG_START_TAG, LogStart, Partition, gaps};
 use crate::request::Context;
 use crate::scrub::READ_BYTES;
 use crate::tasks;
@@ -26,9 +26,17 @@ pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaRe
         return adopt_log_start(&context, partition, start).await.unwrap_or_else(failed);
     }
     let durability = Durability::named(context.node.settings.get_str("vltava.durability"));
-    let result = tasks::blocking(move || match request.start_offset {
-        ..0 => progress(&partition, durability),
-        _ => read(&partition, &request),
+    let directory = context.node.directories.at(partition.directory()).cloned();
+    let result = tasks::blocking(move || {
+        if request.start_offset < 0 {
+            return progress(&partition, durability);
+        }
+        let mut report = read(&partition, &request).unwrap_or_else(|error| failed(error.code()));
+        // An empty range is the query for the limits.
+        if request.start_offset == request.end_offset {
+            gaps::encode(gaps::explained(partition.log(), directory.as_deref())?, &mut report.unknown_tags);
+        }
+        Ok(report)
     });
     result.await.map_or(failed(ErrorCode::KafkaStorageError), |it| it.unwrap_or_else(|error| failed(error.code())))
 }

@@ -1,6 +1,6 @@
 //! The checks of a disaster run.
 
-use types::Offset;
+use types::{NodeId, Offset};
 
 use super::plan::{DiskFault, End, Victim};
 use super::records::{self, Held};
@@ -22,7 +22,13 @@ fn is_unreadable(node: &Node, topic: &str) -> bool {
 
 impl Disaster {
     /// Finds the records of a topic that the outage has taken from every disk.
-    pub(super) fn account(&mut self, topic: &'static str, victims: &[Victim], before: &[Held], unpowered: &[Held]) {
+    pub(super) fn account(
+        &mut self,
+        topic: &'static str,
+        (victims, header_flips): (&[Victim], Option<NodeId>),
+        before: &[Held],
+        unpowered: &[Held],
+    ) {
         let (shape, mut after) = (&self.world.shape, self.on_disks(topic));
         let mut all = self.written.lock();
         let written = all.entry(topic).or_default();
@@ -52,7 +58,8 @@ impl Disaster {
         // A corrupt batch stops replication even if compaction may delete its record.
         let corrupt = self.world.invariants.corrupt_brokers().clone();
         let copies = shape.nodes().zip(after.iter().zip(unpowered));
-        let mut readable = copies.filter(|(id, (now, earlier))| !corrupt.contains(id) || now == earlier);
+        let mut readable = copies
+            .filter(|(id, (now, earlier))| header_flips != Some(*id) && (!corrupt.contains(id) || now == earlier));
         if !readable.any(|(_, (held, _))| is_whole(held)) || end == 0 {
             self.scattered.insert(topic);
         }

@@ -78,7 +78,7 @@ impl Disaster {
         plan.victims.iter().for_each(|victim| disaster.back_up(victim));
         disaster.work(6, 2_400);
         plan.preludes.iter().for_each(|&(id, prelude, ms)| disaster.prelude(id, prelude, ms));
-        disaster.outage(&plan.victims);
+        disaster.outage(&plan.victims, plan.header_flips);
         disaster.bring_back(&plan.victims);
         disaster.give_up_old_disks(&plan.victims);
         disaster.check_recovery();
@@ -160,7 +160,7 @@ impl Disaster {
     }
 
     /// Ends the victims' processes while writes are in flight, and damages their disks.
-    fn outage(&mut self, victims: &[Victim]) {
+    fn outage(&mut self, victims: &[Victim], header_flips: Option<NodeId>) {
         victims.iter().filter(|it| it.end == End::Stop).for_each(|it| self.end(it.id, it.end));
         self.send();
         self.world.run_for(self.random.next_u64() % 12);
@@ -169,8 +169,9 @@ impl Disaster {
         let after_power_cuts = TOPICS.map(|topic| self.on_disks(topic));
         self.world.shape.nodes().for_each(|id| self.world.machine(id).simulated.set_full(false));
         victims.iter().for_each(|victim| self.damage(victim));
+        header_flips.into_iter().for_each(|id| self.flip_header_bits(id));
         for (index, topic) in TOPICS.into_iter().enumerate() {
-            self.account(topic, victims, &before[index], &after_power_cuts[index]);
+            self.account(topic, (victims, header_flips), &before[index], &after_power_cuts[index]);
         }
         let ms = self.random.next_u64() % 3_000;
         self.work(2, ms);
@@ -205,6 +206,15 @@ impl Disaster {
                 self.world.misformatted.insert(id);
             }
         }
+    }
+
+    fn flip_header_bits(&mut self, id: NodeId) {
+        let disk = self.world.machine(id).simulated.disk();
+        for topic in TOPICS {
+            let done = Damage::FlipHeaderBit.apply(&disk, &records::directory(topic), &self.random);
+            done.into_iter().for_each(|done| self.world.note(format!("node {id}: {done}")));
+        }
+        self.world.invariants.corrupt_brokers().insert(id);
     }
 
     fn bring_back(&mut self, victims: &[Victim]) {

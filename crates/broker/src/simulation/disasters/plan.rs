@@ -58,6 +58,8 @@ pub(super) struct Plan {
     pub(super) preludes: Vec<(NodeId, Prelude, u64)>,
     /// In the order of their return.
     pub(super) victims: Vec<Victim>,
+    /// A broker on which a header bit of each topic flips during the outage, whether it runs or not.
+    pub(super) header_flips: Option<NodeId>,
 }
 
 fn one_of<T: Copy>(random: &Random, choices: &[T]) -> T {
@@ -105,7 +107,10 @@ impl Plan {
             }
         }
         victims.sort_by_key(Victim::can_look_intact);
-        Plan { preludes, victims }
+        // With random numbers of its own, so that the other faults of a seed stay the same.
+        let flips = Random::seeded(shape.seed ^ 0xb175);
+        let header_flips = one_of(&flips, &[None, None, Some(one_of(&flips, &shape.brokers))]);
+        Plan { preludes, victims, header_flips }
     }
 }
 

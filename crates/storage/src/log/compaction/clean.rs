@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::{Offset, TimestampMs};
 
 use super::super::state::LogState;
-use super::super::{Log, Removal};
+use super::super::{GapLimits, Log, Removal};
 use super::offset_map::OffsetMap;
 use super::plan::Cleanable;
 use super::retain::{Kept, Rules, Scratch};
@@ -165,6 +165,26 @@ impl Run<'_> {
             .ok_or(Halt::Interrupted)
     }
 
+    /// Fails if offsets are missing before a batch, or with `None` at the segment's end. After the run, such a loss
+    /// would look like the work of compaction.
+    fn check_gap(
+        &self,
+        segment: &Segment,
+        position: u64,
+        expected: Offset,
+        batch: Option<&BatchView<'_>>,
+    ) -> Result<(), Halt> {
+        let found = match batch {
+            Some(batch) if batch.is_legacy() => return Ok(()),
+            Some(batch) => batch.base_offset(),
+            None => self.offsets_of(segment)?.end,
+        };
+        if found > expected && !self.log.allows_gap_before(found)? {
+            return Err(segment.damaged(position, format!("offsets {expected} to {} are missing", found - 1)).into());
+        }
+        Ok(())
+    }
+
     fn pace(&self, bytes: u64) -> Result<(), Halt> {
         if (self.pace)(bytes) { Ok(()) } else { Err(Halt::Interrupted) }
     }
@@ -207,6 +227,10 @@ impl Run<'_> {
         loop {
             let batch = match batches.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, batch) => {
+                    // The first batch after an index entry has no known predecessor.
+                    if position > from || from == 0 {
+                        self.check_gap(segment, position, offsets.start, Some(&batch))?;
+                    }
                     check(segment, position, &batch, &mut offsets)?;
                     if position - paced >= self.options.io_bytes as u64 {
                         self.pace(position - paced)?;
@@ -268,20 +292,23 @@ impl Run<'_> {
         let interval = self.log.options.load().index_interval_bytes;
         let mut output = CleanedSegment::create(&self.log.home, group[0].base_offset, interval)?;
         let copied = self.copy_group(group, rules, transactions, &mut output);
+        let copied = copied.and_then(|changed| Ok((changed, self.offsets_of(&group[group.len() - 1])?.end)));
         let aborted = transactions.take_left();
-        let changed = match copied {
-            Ok(changed) => changed || group.len() > 1,
+        let (changed, end) = match copied {
+            Ok(copied) => copied,
             Err(halt) => {
                 output.discard()?;
                 return Err(halt);
             }
         };
         // What would be replaced by its like may as well stay.
-        if !changed {
+        if !changed && group.len() == 1 {
             output.discard()?;
             return Ok(());
         }
         let noted = self.log.update_purged(|purged| purged.offset = purged.offset.max(rules.purged.get()));
+        let limits = GapLimits { known: if changed { end } else { 0 }, inherited: 0 };
+        let noted = noted.and_then(|()| self.log.allow_gaps(limits));
         let finished = match noted.and_then(|()| output.finish(aborted)) {
             Ok(finished) => finished,
             Err(error) => {
@@ -313,6 +340,7 @@ impl Run<'_> {
                     Step::End => break,
                     Step::Broken(position, reason) => return Err(segment.damaged(position, reason).into()),
                 };
+                self.check_gap(segment, position, offsets.start, Some(&batch))?;
                 check(segment, position, &batch, &mut offsets)?;
                 self.stats.bytes_read += batch.size() as u64;
                 let upgraded = upgrade(&batch)?;
@@ -336,6 +364,7 @@ impl Run<'_> {
                     paced = done;
                 }
             }
+            self.check_gap(segment, segment.size(), offsets.start, None)?;
             self.pace(segment.size() - paced)?;
         }
         self.stats.bytes_written += output.size();

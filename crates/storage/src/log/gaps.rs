@@ -1,0 +1,160 @@
+//! Where a log may have offsets without a batch. Any other gap is corruption.
+//!
+//! The limits are the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be torn, and needs
+//! no fsync but that of the directory. Apache Kafka and earlier versions do not maintain the limits, and the suffix
+//! makes them remove the file. A log without it may have gaps up to the end that it had when it was loaded.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+use runtime::{Disk, Entry, Open};
+use types::{CLUSTER_METADATA, Offset};
+
+use super::Log;
+use crate::error::StorageError;
+use crate::names;
+
+/// The offsets below which a log may have gaps. They only rise.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GapLimits {
+    /// Compaction, a mirror or a rebuild from an object store has left gaps below this offset.
+    pub known: Offset,
+    /// The records below this offset come from a broker that does not record its gaps. A gap above `known` may be a
+    /// loss, which only a comparison with other replicas can show.
+    pub inherited: Offset,
+}
+
+impl GapLimits {
+    /// The log has every offset from here on.
+    pub fn end(self) -> Offset {
+        self.known.max(self.inherited)
+    }
+
+    pub(super) fn merge(self, other: GapLimits) -> GapLimits {
+        GapLimits { known: self.known.max(other.known), inherited: self.inherited.max(other.inherited) }
+    }
+
+    fn file_name(self) -> String {
+        format!("{}{}-{}{}", names::GAPS_PREFIX, self.known, self.inherited, names::DELETED)
+    }
+
+    fn parse(name: &str) -> Option<GapLimits> {
+        let (known, inherited) =
+            name.strip_prefix(names::GAPS_PREFIX)?.strip_suffix(names::DELETED)?.split_once('-')?;
+        Some(GapLimits { known: known.parse().ok()?, inherited: inherited.parse().ok().filter(|it| *it >= 0)? })
+    }
+
+    /// The limits that a partition directory records. A crash during a change leaves two files.
+    pub(super) fn in_files(files: &[Entry]) -> Option<GapLimits> {
+        files.iter().filter_map(|file| GapLimits::parse(&file.name)).reduce(GapLimits::merge)
+    }
+}
+
+/// Is this the name of the file with the limits?
+pub(crate) fn is_gap_marker(name: &str) -> bool {
+    GapLimits::parse(name).is_some()
+}
+
+/// The limits of one log, read at the first use.
+#[derive(Debug)]
+pub(super) struct GapMarker {
+    /// The names of the marker files; `None` until the directory is listed.
+    files: Mutex<Option<Vec<String>>>,
+    /// -1 until the directory is listed.
+    known: AtomicI64,
+    /// The loaded log's end offset until then.
+    inherited: AtomicI64,
+}
+
+impl GapMarker {
+    /// `loaded_end` is `None` for a log without segments, which has no gaps and may have no directory.
+    pub(super) fn new(loaded_end: Option<Offset>) -> GapMarker {
+        match loaded_end {
+            Some(end) => GapMarker { files: Mutex::new(None), known: (-1).into(), inherited: end.into() },
+            None => GapMarker { files: Mutex::new(Some(Vec::new())), known: 0.into(), inherited: 0.into() },
+        }
+    }
+
+    fn set(&self, limits: GapLimits) {
+        self.inherited.store(limits.inherited, Ordering::SeqCst);
+        self.known.store(limits.known, Ordering::SeqCst);
+    }
+
+    fn get(&self) -> GapLimits {
+        GapLimits { known: self.known.load(Ordering::SeqCst), inherited: self.inherited.load(Ordering::SeqCst) }
+    }
+}
+
+impl Log {
+    /// Where this log may have gaps.
+    pub fn gap_limits(&self) -> Result<GapLimits, StorageError> {
+        let mut limits = self.recorded_gap_limits()?;
+        if limits.known < limits.inherited && (self.options.load().compact || self.purged_offset()? > 0) {
+            limits.known = limits.inherited;
+        }
+        Ok(limits)
+    }
+
+    /// Raises the limits durably. It must precede the change that leaves a gap.
+    pub fn allow_gaps(&self, limits: GapLimits) -> Result<(), StorageError> {
+        self.with_writer(|_| self.raise_gap_limits(limits))
+    }
+
+    /// May the offsets just before this one be absent?
+    pub(super) fn allows_gap_before(&self, offset: Offset) -> Result<bool, StorageError> {
+        Ok(offset <= self.recorded_gap_limits()?.end().max(self.log_start_offset()))
+    }
+
+    fn recorded_gap_limits(&self) -> Result<GapLimits, StorageError> {
+        let limits = self.gaps.get();
+        if limits.known >= 0 {
+            return Ok(limits);
+        }
+        Disk::block_in_place(|| {
+            let mut files = self.gaps.files.lock();
+            if files.is_none() {
+                let entries = self.home.list()?;
+                self.gaps.set(GapLimits::in_files(&entries).unwrap_or(GapLimits { known: 0, ..limits }));
+                *files = Some(entries.into_iter().map(|it| it.name).filter(|it| is_gap_marker(it)).collect());
+            }
+            Ok(self.gaps.get())
+        })
+    }
+
+    /// The names that a copy of the directory needs.
+    pub(super) fn gap_markers(&self) -> Result<Vec<String>, StorageError> {
+        self.recorded_gap_limits()?;
+        Ok(self.gaps.files.lock().clone().unwrap_or_default())
+    }
+
+    /// Creates the file for a log that has none, when it is opened for writing. It needs no fsync and no retry, because
+    /// a missing file only allows more gaps.
+    pub(super) fn create_gap_marker(&self) -> Result<(), StorageError> {
+        if *self.home.partition.topic == *CLUSTER_METADATA || !self.gap_markers()?.is_empty() {
+            return Ok(());
+        }
+        let name = self.gap_limits()?.file_name();
+        match self.home.open(&name, Open::Create) {
+            Ok(_) => *self.gaps.files.lock() = Some(vec![name]),
+            Err(StorageError::DiskFull { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The caller holds the writer's lock.
+    pub(super) fn raise_gap_limits(&self, limits: GapLimits) -> Result<(), StorageError> {
+        let raised = self.gap_limits()?.merge(limits);
+        if raised == self.gaps.get() {
+            return Ok(());
+        }
+        self.blocking(|| {
+            let name = raised.file_name();
+            self.home.open(&name, Open::Create)?;
+            self.home.sync_names()?;
+            self.gaps.set(raised);
+            let former = self.gaps.files.lock().replace(vec![name.clone()]).unwrap_or_default();
+            former.iter().filter(|it| **it != name).try_for_each(|it| self.home.remove(it))
+        })
+    }
+}

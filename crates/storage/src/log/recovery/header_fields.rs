@@ -1,0 +1,92 @@
+//! What recovery does about the header fields that the CRC does not cover. A corrupt base offset would move the log end
+//! offset, and a corrupt leader epoch would rewrite the log's history.
+
+use std::io::IoSlice;
+
+use batch::Header;
+use types::{NO_EPOCH, Offset};
+
+use super::Recovery;
+use crate::error::StorageError;
+use crate::segment::{Headers, Segment, Step};
+
+impl Recovery<'_> {
+    /// May the offsets just before this one be absent?
+    pub(super) fn allows_gap_before(&self, offset: Offset) -> bool {
+        self.gap_limits.is_none_or(|limits| offset <= limits.end().max(self.hints.log_start))
+    }
+
+    /// Says what is wrong with a batch that starts after the expected offset, if the gap is not legitimate.
+    pub(super) fn check_gap(
+        &self,
+        (segment, position): (&Segment, u64),
+        header: &Header,
+        expected: Offset,
+    ) -> Result<Option<String>, StorageError> {
+        let base = header.base_offset();
+        // A compressed message of format 0 or 1 names only its last offset.
+        if base <= expected || header.is_legacy() {
+            return Ok(None);
+        }
+        let overlaps = |next: Header| (expected + 1..header.next_offset()).contains(&next.base_offset());
+        let is_corrupt =
+            !self.allows_gap_before(base) || self.header_after(segment, position, header)?.is_some_and(overlaps);
+        Ok(is_corrupt.then(|| format!("base offset {base} does not follow offset {}", expected - 1)))
+    }
+
+    /// Corrects one flipped bit in the base offset of a batch with a valid CRC, and returns true if it did. Where a log
+    /// has no gaps, the batches on both sides give the value. Truncating instead could lose acknowledged records.
+    pub(super) fn restore_base_offset(
+        &self,
+        (segment, position): (&Segment, u64),
+        header: &Header,
+        expected: Offset,
+    ) -> Result<bool, StorageError> {
+        let found = header.base_offset();
+        if (found ^ expected).count_ones() != 1 || header.is_legacy() || self.allows_gap_before(expected + 1) {
+            return Ok(false);
+        }
+        let end = expected + i64::from(header.last_offset_delta()) + 1;
+        if self.header_after(segment, position, header)?.is_some_and(|next| next.base_offset() != end) {
+            return Ok(false);
+        }
+        let written = segment.file()?.write_all_at(&[IoSlice::new(&expected.to_be_bytes())], position);
+        written.map_err(|error| segment.failed("write", error))?;
+        segment.sync()?;
+        let partition = &self.home.partition;
+        tracing::warn!(%partition, segment = segment.base_offset, position, found, expected, "corrected a corrupt base offset; check the disk");
+        Ok(true)
+    }
+
+    /// Is the leader epoch of a batch wrong, rather than the history that disagrees with it? The history then stays as
+    /// it is, and a read of the batch reports the corruption.
+    pub(super) fn has_corrupt_epoch(
+        &self,
+        (segment, position): (&Segment, u64),
+        header: &Header,
+    ) -> Result<bool, StorageError> {
+        if header.leader_epoch() == NO_EPOCH || self.epochs.epoch_of(header.base_offset()).is_none() {
+            return Ok(false);
+        }
+        Ok(match self.header_after(segment, position, header)? {
+            Some(next) => self.epochs.epoch_of(next.base_offset()) == Some(next.leader_epoch()),
+            // Above the recovery point, the file can lack the newest epoch.
+            None => self.gap_limits.is_some() && header.last_offset() < self.hints.recovery_point,
+        })
+    }
+
+    /// The header of the log's next batch, if it can be parsed.
+    fn header_after(&self, segment: &Segment, position: u64, header: &Header) -> Result<Option<Header>, StorageError> {
+        let behind = position + header.size() as u64;
+        let (segment, position) = match self.segments.iter().find(|it| it.base_offset > segment.base_offset) {
+            Some(next) if behind >= segment.size() => (&**next, 0),
+            _ => (segment, behind),
+        };
+        let mut headers = Headers::new(segment.file()?, position, segment.size());
+        headers.read_at_once(batch::HEADER_LENGTH);
+        Ok(match headers.next().map_err(|error| segment.failed("read", error))? {
+            Step::Batch(_, header) => Some(header),
+            Step::End | Step::Broken(..) => None,
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! Gaps between offsets, and flipped bits in the header fields that the CRC does not cover.
+
+use super::*;
+
+/// The bits of the base offset, the length, the leader epoch and the magic byte.
+const HEADER_BITS: usize = 17 * 8;
+const BATCHES: usize = 12;
+const PER_SEGMENT: usize = 6;
+const CLEANER: CleanerOptions =
+    CleanerOptions { dedupe_bytes: 1 << 12, load_factor: 0.9, io_bytes: 1000, syncs_first: true };
+
+/// Two segments of committed batches with two records each, and the size of a batch.
+fn filled() -> (Bench, usize) {
+    let size = plain(2, 20, 1000).size();
+    let segment_bytes = (PER_SEGMENT * size) as u32;
+    let bench =
+        Bench::new(LogOptions { segment_bytes, index_interval_bytes: 2 * size as u32, ..LogOptions::default() });
+    for number in 0..BATCHES {
+        bench.log().append(Append::from_client(plain(2, 20, 1000 + number as i64), number as i32 / 4)).unwrap();
+    }
+    bench.log().advance_high_watermark(Offset::MAX);
+    (bench, size)
+}
+
+fn flip(bench: &Bench, size: usize, batch: usize, bit: usize) {
+    let path = bench.path(&names::file_name((batch / PER_SEGMENT * PER_SEGMENT * 2) as Offset, names::LOG));
+    let position = batch % PER_SEGMENT * size + bit / 8;
+    let byte = bench.disk.read(&path).unwrap()[position] ^ 1 << (bit % 8);
+    bench.disk.open(&path, Open::ReadWrite).unwrap().write_all_at(&[IoSlice::new(&[byte])], position as u64).unwrap();
+}
+
+/// What a consumer gets from an offset on, and whether it then gets CORRUPT_MESSAGE.
+fn consume(log: &Log, mut from: Offset, max_bytes: usize) -> (Vec<u8>, bool) {
+    let mut bytes = Vec::new();
+    loop {
+        match log.read(from, max_bytes as u32, true, Isolation::HighWatermark) {
+            Ok(ReadResult { slice: Some(slice), next_offset, .. }) => {
+                bytes.extend(slice.read().unwrap());
+                from = next_offset;
+            }
+            result => return (bytes, result.is_err_and(|error| error.code() == ErrorCode::CorruptMessage)),
+        }
+    }
+}
+
+fn remove_marker(bench: &Bench) {
+    let [marker] = &Vec::from_iter(bench.names().into_iter().filter(|it| is_gap_marker(it)))[..] else {
+        panic!("{:?}", bench.names())
+    };
+    bench.disk.remove_file(&bench.path(marker)).unwrap();
+}
+
+fn batch_at(offset: Offset) -> Bytes {
+    let mut builder = BatchBuilder::new(offset).leader_epoch(5);
+    builder.append(1000, Some(b"key"), Some(b"value"), &[]);
+    builder.build().unwrap()
+}
+
+#[test]
+fn no_read_returns_or_skips_a_batch_with_a_flipped_header_bit() {
+    for is_inherited in [false, true] {
+        let (mut bench, size) = filled();
+        let intact = consume(bench.log(), 0, usize::MAX).0;
+        if is_inherited {
+            bench.stop();
+            remove_marker(&bench);
+            bench.open();
+        }
+        for (batch, bit) in (0..BATCHES).flat_map(|batch| (0..HEADER_BITS).map(move |bit| (batch, bit))) {
+            flip(&bench, size, batch, bit);
+            let (log, case) = (bench.log(), format!("bit {bit} of batch {batch}, inherited: {is_inherited}"));
+            for max_bytes in [1, 3 * size, usize::MAX] {
+                assert!(consume(log, 0, max_bytes) == (intact[..batch * size].to_vec(), true), "{case}");
+            }
+            assert!(consume(log, batch as Offset * 2 + 1, usize::MAX) == (Vec::new(), true), "{case}");
+            let rest = consume(log, batch as Offset * 2 + 2, usize::MAX);
+            assert!(rest == (intact[(batch + 1) * size..].to_vec(), false), "{case}");
+            let found = log.offset_for_timestamp(1000 + batch as i64, u64::MAX).ok().flatten();
+            assert!(bit >= 64 || found.is_none_or(|it| it.offset == batch as Offset * 2), "{case}");
+            flip(&bench, size, batch, bit);
+        }
+    }
+}
+
+#[test]
+fn recovery_corrects_a_flipped_base_offset() {
+    // The sign bit makes the header unreadable, like any other corruption.
+    for (batch, bit) in
+        [0, 5, 6, 9, 11].into_iter().flat_map(|batch| [0, 33, 56, 57, 58, 59, 63].map(|bit| (batch, bit)))
+    {
+        for is_clean in [false, true] {
+            let (mut bench, size) = filled();
+            let intact = consume(bench.log(), 0, usize::MAX).0;
+            if is_clean {
+                bench.stop();
+            }
+            flip(&bench, size, batch, bit);
+            assert!(bench.crash().is_empty());
+            bench.log().advance_high_watermark(Offset::MAX);
+            // After a clean stop, recovery reads at most the end of the log, and a read finds the rest.
+            let found = consume(bench.log(), 0, usize::MAX);
+            let is_reported = is_clean && found == (intact[..batch * size].to_vec(), true);
+            assert!(found == (intact, false) || is_reported, "bit {bit} of batch {batch}, clean: {is_clean}");
+            assert_eq!(bench.log().log_end_offset(), 2 * BATCHES as Offset);
+        }
+    }
+}
+
+#[test]
+fn recovery_keeps_the_leader_epochs_despite_a_flipped_one() {
+    for (batch, bit) in (0..BATCHES - 1).flat_map(|batch| [120, 121, 126].map(|bit| (batch, bit))) {
+        let (mut bench, size) = filled();
+        let epochs = bench.log().epoch_starts().unwrap();
+        flip(&bench, size, batch, bit);
+        assert!(bench.crash().is_empty());
+        assert_eq!(bench.log().epoch_starts().unwrap(), epochs, "bit {bit} of batch {batch}");
+    }
+}
+
+#[test]
+fn follower_takes_only_explained_gaps_and_remembers_them() {
+    let mut bench = Bench::new(LogOptions::default());
+    let append = |offset, limits| bench.log().append_with_gaps(&batch_at(offset), 5, |_| limits).is_ok();
+    let limits = GapLimits { known: 4, inherited: 7 };
+    assert_eq!(
+        [append(0, None), append(7, None), append(8, Some(limits)), append(7, Some(limits))],
+        [true, false, false, true]
+    );
+    assert!(bench.crash().is_empty());
+    assert_eq!(bench.log().gap_limits().unwrap(), limits);
+    assert_eq!(read_all(bench.log(), 1, Isolation::LogEnd), [7]);
+}
+
+#[test]
+fn log_without_a_valid_marker_may_have_gaps_up_to_its_end() {
+    for other in [
+        "vltava-gaps-",
+        "vltava-gaps-1.deleted",
+        "vltava-gaps--1-0.deleted",
+        "vltava-gaps-0-99999999999999999999.deleted",
+    ] {
+        let mut bench = Bench::new(LogOptions::default());
+        bench.log().append_as_follower(&[batch_at(0), batch_at(7)].concat().into(), 5).unwrap();
+        bench.stop();
+        remove_marker(&bench);
+        bench.disk.write_durably(&bench.path(other), b"").unwrap();
+        assert!(bench.open().is_empty());
+        assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 7]);
+        bench.log().append_as_follower(&batch_at(8), 5).unwrap();
+        bench.restart();
+        assert_eq!(bench.log().gap_limits().unwrap(), GapLimits { known: 0, inherited: 8 }, "{other}");
+    }
+}
+
+#[test]
+fn gaps_of_compaction_stay_valid_under_another_policy() {
+    let mut bench = Bench::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
+    (0..7).for_each(|offset| drop(bench.log().append_as_follower(&batch_at(offset), 5).unwrap()));
+    bench.log().advance_high_watermark(Offset::MAX);
+    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    let cleanable = bench.log().cleanable(None, 2000).unwrap().unwrap();
+    bench.log().clean(&cleanable, &CLEANER, 2000, &|_| true, &drop).unwrap();
+    assert!(bench.crash().is_empty());
+    assert_eq!(bench.log().gap_limits().unwrap(), GapLimits { known: 6, inherited: 0 });
+    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [5, 6]);
+}
+
+#[test]
+fn removed_segment_is_neither_skipped_nor_hidden_by_compaction() {
+    let (mut bench, size) = filled();
+    bench.log().roll().unwrap();
+    bench.log().append(Append::from_client(plain(2, 20, 1000), 9)).unwrap();
+    bench.log().advance_high_watermark(Offset::MAX);
+    bench.stop();
+    bench.disk.remove_file(&bench.path(&names::file_name(12, names::LOG))).unwrap();
+    assert!(bench.open().is_empty());
+    let (bytes, is_corrupt) = consume(bench.log(), 0, usize::MAX);
+    assert_eq!((bytes.len(), is_corrupt), (PER_SEGMENT * size, true));
+    bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
+    let cleaned = bench.log().clean(&bench.log().cleanable(None, 0).unwrap().unwrap(), &CLEANER, 0, &|_| true, &drop);
+    assert!(matches!(cleaned, Err(StorageError::Damaged { .. })), "{cleaned:?}");
+}

@@ -1,0 +1,76 @@
+//! The part of a segment whose batch headers a read has just checked. With small batches the check costs a good part of
+//! a read, and several consumers often read the same backlog.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::{Clock, File};
+
+/// The page cache can drop the checked bytes, and the disk may return others.
+const MAX_AGE: Duration = Duration::from_secs(10);
+/// A file's modification time is coarser than the clock, so a newer one may not show the next write.
+const MIN_FILE_AGE_MS: i64 = 50;
+
+/// The state of a file before a check.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileVersion {
+    modified_ms: i64,
+    seen_at: Duration,
+}
+
+impl FileVersion {
+    /// `None` if a later write could go unnoticed.
+    pub(crate) fn of(file: &File, clock: &Clock) -> Option<FileVersion> {
+        let modified_ms = file.modified_ms().ok()?.filter(|it| *it < clock.now_ms() - MIN_FILE_AGE_MS)?;
+        Some(FileVersion { modified_ms, seen_at: clock.monotonic() })
+    }
+
+    fn holds_at(self, now: FileVersion) -> bool {
+        self.modified_ms == now.modified_ms && now.seen_at < self.seen_at + MAX_AGE
+    }
+}
+
+/// One range of file positions. Any write to the file ends its validity.
+#[derive(Debug, Default)]
+pub(crate) struct Checked(Mutex<Option<Box<(FileVersion, Range<u64>)>>>);
+
+impl Checked {
+    pub(crate) fn covers(&self, now: FileVersion, wanted: &Range<u64>) -> bool {
+        let checked = self.0.lock();
+        checked
+            .as_deref()
+            .is_some_and(|(then, range)| then.holds_at(now) && range.start <= wanted.start && wanted.end <= range.end)
+    }
+
+    pub(crate) fn add(&self, now: FileVersion, new: Range<u64>) {
+        let mut checked = self.0.lock();
+        match checked.as_deref_mut() {
+            Some((then, range)) if then.holds_at(now) && range.start <= new.end && new.start <= range.end => {
+                *range = range.start.min(new.start)..range.end.max(new.end);
+            }
+            _ => *checked = Some(Box::new((now, new))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_holds_for_adjoining_ranges_until_a_write_or_its_expiry() {
+        let version = |modified_ms, seconds| FileVersion { modified_ms, seen_at: Duration::from_secs(seconds) };
+        let checked = Checked::default();
+        checked.add(version(1, 0), 10..20);
+        checked.add(version(1, 9), 20..30);
+        assert!(checked.covers(version(1, 9), &(15..30)));
+        for (now, range) in
+            [(version(1, 9), 5..30), (version(1, 9), 15..31), (version(2, 9), 15..30), (version(1, 10), 20..30)]
+        {
+            assert!(!checked.covers(now, &range));
+        }
+        checked.add(version(1, 9), 40..50);
+        assert!(!checked.covers(version(1, 9), &(20..50)));
+    }
+}
