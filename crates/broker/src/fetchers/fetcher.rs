@@ -14,6 +14,7 @@ use replication::{FetchSession, SessionFetch};
 use types::{ErrorCode, NodeId};
 use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
+use super::memory::Allowance;
 use super::{FetcherParts, Followed, Key, Mailbox, download, log_starts, messages};
 use crate::partition::{AppendError, Durability, Partition, REFERRAL_TAG};
 use crate::peers::{Address, Connection, PeerError, Role};
@@ -44,6 +45,7 @@ pub(super) struct Fetcher {
     /// A download has failed, so the leader is asked for the records themselves until then.
     direct_until: Duration,
     connection: Option<Connection>,
+    allowance: Allowance,
     max_silence: Duration,
     alarm: Arc<tasks::Alarm>,
 }
@@ -64,6 +66,7 @@ impl Fetcher {
         Fetcher {
             max_silence: parts.options.max_silence,
             own_parts: Arc::new(parts.clone()),
+            allowance: Allowance::new(parts.options.memory.clone()),
             parts,
             leader,
             mailbox,
@@ -82,6 +85,7 @@ impl Fetcher {
         let mut failures = 0;
         loop {
             self.apply_changes();
+            self.allowance.set_active(!self.partitions.is_empty());
             if self.connection.as_ref().is_none_or(Connection::is_expiring) {
                 self.session.reset();
             }
@@ -95,7 +99,10 @@ impl Fetcher {
                 self.rest(next_retry).await;
                 continue;
             };
-            let Err(error) = self.fetch(fetch, next_retry).await else {
+            let result = self.fetch(fetch, next_retry).await;
+            self.connection.take_if(|_| result.is_err());
+            self.allowance.finish(self.connection.as_mut());
+            let Err(error) = result else {
                 failures = 0;
                 continue;
             };
@@ -158,6 +165,7 @@ impl Fetcher {
             self.mailbox.max_lag.store(0, Ordering::Relaxed);
             self.connection.take_if(|_| next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF));
         }
+        self.allowance.free_buffer(self.connection.as_mut());
         match next_retry {
             Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),
             None => self.mailbox.changed.notified().await,
@@ -165,7 +173,6 @@ impl Fetcher {
     }
 
     async fn back_off(&mut self, error: &PeerError, failures: u32) {
-        self.connection = None;
         self.parts.detector.check(self.leader);
         if *error == PeerError::TimedOut {
             self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
@@ -266,6 +273,8 @@ impl Fetcher {
         }
         let mut request =
             messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);
+        request.max_bytes = request.max_bytes.min(self.allowance.max_bytes());
+        request.min_bytes = request.min_bytes.min(request.max_bytes);
         if let Some(downloads) =
             parts.downloads.as_ref().filter(|_| mailbox.is_diskless && parts.clock.monotonic() >= self.direct_until)
         {
@@ -275,7 +284,7 @@ impl Fetcher {
         let alarm = &self.alarm;
         tokio::select! {
             biased;
-            response = connection.receive_unless_silent::<FetchRequest>(version, silence, alarm) => return response.map(Some),
+            response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm) => return response.map(Some),
             () = has_new_partitions(mailbox) => {}
         }
         // A parked fetch would hide the new partitions. Vltava releases it when another request arrives.
@@ -283,7 +292,7 @@ impl Fetcher {
             return Ok(None);
         }
         connection.send(0, &ApiVersionsRequest::default()).await?;
-        let response = connection.receive_unless_silent::<FetchRequest>(version, silence, alarm).await?;
+        let response = self.allowance.receive::<FetchRequest>(connection, version, silence, alarm).await?;
         connection.receive_unless_silent::<ApiVersionsRequest>(0, silence, alarm).await?;
         Ok(Some(response))
     }
@@ -325,8 +334,8 @@ impl Fetcher {
         self.parts.metrics.bytes_in.add(bytes as u64);
         self.parts.metrics.fetches.add(1);
         self.mailbox.max_lag.store(max_lag, Ordering::Relaxed);
-        if let (0, Some(connection)) = (bytes, &mut self.connection) {
-            connection.release_buffer();
+        if bytes == 0 {
+            self.allowance.free_buffer(self.connection.as_mut());
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 mod download;
 mod fetcher;
 mod log_starts;
+mod memory;
 mod messages;
 
 pub(crate) use download::Downloads;
@@ -28,6 +29,7 @@ use crate::peers::{LostBrokers, Peers};
 use crate::quotas::Throttles;
 use crate::tasks::{self, Group};
 use fetcher::Fetcher;
+use memory::FetchMemory;
 
 /// The most fetchers for one leader if `num.replica.fetchers` is not set.
 const MAX_DEFAULT_FETCHERS: usize = 8;
@@ -50,6 +52,7 @@ pub(crate) struct FetcherOptions {
     /// The limit of one response, which depends on the number of fetchers.
     max_bytes: AtomicI32,
     partition_max_bytes: i32,
+    memory: Arc<FetchMemory>,
     max_backoff: Duration,
     socket_timeout: Duration,
     /// A fetch that gets no byte for this long after its wait is repeated on a new connection. The time doubles with
@@ -67,6 +70,7 @@ impl FetcherOptions {
             min_bytes: settings.get_int("replica.fetch.min.bytes"),
             max_bytes: settings.get_int("replica.fetch.response.max.bytes").into(),
             partition_max_bytes: settings.get_int("replica.fetch.max.bytes"),
+            memory: FetchMemory::new(settings.get_long("vltava.replica.fetch.memory.bytes") as usize),
             max_backoff: tasks::millis(settings.get_int("replica.fetch.backoff.ms").max(1)),
             socket_timeout,
             max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
@@ -265,6 +269,11 @@ impl Fetchers {
     /// The number of fetchers that have been started.
     pub(crate) fn count(&self) -> usize {
         self.table.lock().fetchers.len()
+    }
+
+    /// The bytes in the receive buffers of all fetchers.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.parts.options.memory.used()
     }
 
     /// The largest lag behind a leader's high watermark, in records.

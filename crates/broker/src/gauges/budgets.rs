@@ -11,6 +11,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         let groups = broker.groups.usage();
         (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
     });
+    let fetched = node.broker.as_ref().map_or(0, |it| it.fetchers.memory_bytes());
     let counted = [
         ("metadata", node.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
         ("members", members, "vltava.group.memory.bytes"),
@@ -20,6 +21,7 @@ pub(super) fn print(node: &Node, page: &mut Page) {
         ("telemetry", node.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
         ("producers", node.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
         ("indexes", node.memory.logs.index_bytes() + node.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
+        ("replica_fetches", fetched, "vltava.replica.fetch.memory.bytes"),
         ("connections", node.memory.connections.used(), "vltava.connection.memory.bytes"),
         ("node", runtime::resident_bytes().unwrap_or(0) as usize, "vltava.memory.bytes"),
     ];

@@ -104,6 +104,11 @@ impl Connection {
         decoded.map(|(_, response)| response).map_err(|error| PeerError::Malformed(error.to_string()))
     }
 
+    /// Waits until the length of the next response is known. Cancelling the call loses nothing.
+    pub(crate) async fn response_length(&mut self) -> Result<usize, PeerError> {
+        poll_fn(|context| self.link.poll_frame_length(context)).await
+    }
+
     /// Like `receive`, but fails when a period of `limit` passes in which no byte arrives.
     pub(crate) async fn receive_unless_silent<R: Request>(
         &mut self,

@@ -130,6 +130,12 @@ pub(crate) trait Link: Send {
     /// Receives the next frame, without its length.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, PeerError>>;
 
+    /// The length of the next frame, as soon as it is known. Only `poll_receive` allocates memory for the frame. A link
+    /// without a receive buffer returns 0 at once.
+    fn poll_frame_length(&mut self, _: &mut Context<'_>) -> Poll<Result<usize, PeerError>> {
+        Poll::Ready(Ok(0))
+    }
+
     /// The bytes that have arrived of an incomplete frame.
     fn partial_bytes(&self) -> usize {
         0

@@ -128,6 +128,21 @@ impl TcpLink {
         }
         Ok(Some((length, (LENGTH_SIZE + length).saturating_sub(self.buffer.len()))))
     }
+
+    /// Reads up to `max_bytes` into the buffer.
+    fn poll_read(&mut self, context: &mut Context<'_>, max_bytes: usize) -> Poll<Result<(), PeerError>> {
+        if self.buffer.is_empty() {
+            // Start at the front of the allocation, so that the next large frame fits without a move.
+            let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
+        }
+        self.buffer.reserve(max_bytes);
+        let mut window = (&mut self.buffer).limit(max_bytes);
+        Poll::Ready(match ready!(tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), context, &mut window)) {
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => Err(PeerError::TimedOut),
+            Ok(0) | Err(_) => Err(PeerError::Closed),
+            Ok(_) => Ok(()),
+        })
+    }
 }
 
 impl Link for TcpLink {
@@ -149,19 +164,16 @@ impl Link for TcpLink {
                 Some((_, missing)) => missing.min(MAX_RESERVE) + 1,
                 None => FIRST_READ,
             };
-            if self.buffer.is_empty() {
-                // Start at the front of the allocation, so that the next large frame fits without a move.
-                let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
+            ready!(self.poll_read(context, room))?;
+        }
+    }
+
+    fn poll_frame_length(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, PeerError>> {
+        loop {
+            if let Some((length, _)) = self.missing()? {
+                return Poll::Ready(Ok(length));
             }
-            self.buffer.reserve(room);
-            let mut window = (&mut self.buffer).limit(room);
-            match ready!(tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), context, &mut window)) {
-                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-                    return Poll::Ready(Err(PeerError::TimedOut));
-                }
-                Ok(0) | Err(_) => return Poll::Ready(Err(PeerError::Closed)),
-                Ok(_) => {}
-            }
+            ready!(self.poll_read(context, FIRST_READ))?;
         }
     }
 
