@@ -180,7 +180,7 @@ impl Node {
     /// Says that a disk is full, once a minute however many producers are refused.
     pub(crate) fn warn_of_full_disk(&self, error: &StorageError) {
         let (now, last) = (self.clock.now_ms(), self.full_disk_warned_ms.load(Ordering::Relaxed));
-        let due = last == NO_TIMESTAMP || now.saturating_sub(last) >= FULL_DISK_WARNING_EVERY_MS;
+        let due = last == NO_TIMESTAMP || !(0..FULL_DISK_WARNING_EVERY_MS).contains(&now.saturating_sub(last));
         let swap = |last| self.full_disk_warned_ms.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
         if due && swap(last).is_ok() {
             tracing::warn!(%error, "rejecting records with a retriable error; free some disk space to let producers continue");

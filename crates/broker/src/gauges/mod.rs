@@ -69,6 +69,9 @@ impl Printer {
             directories::print(node, &all, page);
             integrity::print(node, &all, page);
             broker.compaction.stats.print(&broker.compaction, page);
+            let acks = &node.detector.lease.acks;
+            page.counter("vltava_lease_delayed_responses_total", &[], acks.delayed_responses.value());
+            page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
             broker.fetch_sessions.print(page);
             broker.wal.iter().for_each(|wal| wal.print(&all, page));
             broker.remote.iter().for_each(|remote| remote.print(&all, page));

@@ -32,6 +32,7 @@ mod server;
 mod shape;
 mod shrink;
 mod tiered;
+mod timing_faults;
 mod trace;
 mod transport;
 mod unfit;
@@ -45,6 +46,7 @@ use runtime::Clock;
 use script::{Step, cluster_script, script};
 use shape::Shape;
 use shrink::{Failure, play, shrink};
+use timing_faults::TimingFaults;
 
 /// Steps of a script.
 const LENGTH: usize = 100;
@@ -84,7 +86,10 @@ const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
 ];
 
 fn script_of(shape: &Shape) -> Vec<Step> {
-    if shape.is_cluster() { cluster_script(shape.seed, LENGTH) } else { script(shape.seed, LENGTH) }
+    match shape.is_cluster() {
+        true => TimingFaults::new(shape.seed).add_to(cluster_script(shape.seed, LENGTH)),
+        false => script(shape.seed, LENGTH),
+    }
 }
 
 /// Runs a script; what has happened in it.

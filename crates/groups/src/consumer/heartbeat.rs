@@ -255,7 +255,7 @@ impl Turn<'_> {
                 })?;
             }
             let refresh_ms = i64::from(options.regex_refresh_interval_ms);
-            let is_old = resolved_ms.is_none_or(|at| self.now.wall_ms.saturating_sub(at) >= refresh_ms);
+            let is_old = resolved_ms.is_none_or(|at| !(0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
             // Since the coordinator started, nobody may have been there for whom new topics could be looked at.
             let living = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
             if is_old || (!is_new && !change.after.is_classic() && living.is_none_or(|it| it.viewer.is_none())) {
