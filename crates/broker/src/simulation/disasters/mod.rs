@@ -30,6 +30,7 @@ use super::damage::{Backup, Damage};
 use super::scenarios::{FOREVER_MS, WAIT_MS};
 use super::script::{COMPACTED, Cut};
 use super::shape::{LOG_DIR, METADATA_DIR, Shape};
+use super::timing_faults::TimingFaults;
 use super::world::World;
 use crate::format::Format;
 use plan::{DiskFault, End, Plan, Prelude, Victim};
@@ -77,6 +78,7 @@ impl Disaster {
         disaster.work(8, 400);
         plan.victims.iter().for_each(|victim| disaster.back_up(victim));
         disaster.work(6, 2_400);
+        disaster.disturb_time();
         plan.preludes.iter().for_each(|&(id, prelude, ms)| disaster.prelude(id, prelude, ms));
         disaster.outage(&plan.victims, plan.header_flips);
         disaster.bring_back(&plan.victims);
@@ -117,6 +119,15 @@ impl Disaster {
                     machine.maintain();
                 }
             }
+        }
+    }
+
+    /// Pauses nodes and steps their clocks. The pauses have ended when this returns.
+    fn disturb_time(&mut self) {
+        let faults = TimingFaults::new(self.world.shape.seed);
+        for step in (0..4).filter_map(|_| faults.draw(3)) {
+            self.world.inject(step.seed, step.deed);
+            self.work(3, 1_200);
         }
     }
 
