@@ -71,6 +71,23 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
         "compaction-waits" => Finding::warning("compaction-waits", format!("compacted logs grow on broker {id}"))
             .cause(format!("expired tombstones and transaction markers stay until broker {other} has them"))
             .remedy(format!("start broker {other}, make it reachable, or reassign its replicas")),
+        "producers-rejected" => {
+            Finding::warning("producers-rejected", format!("broker {id} rejects new producers of {paths}"))
+                .cause("too many producer ids have used up the topic's part of vltava.producer.memory.bytes")
+                .remedy(
+                    "make the applications reuse their producers; idle ones expire after an hour, or sooner after \
+                     `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are \
+                     needed, raise vltava.memory.bytes",
+                )
+        }
+        "producers-evicted" => {
+            Finding::warning("producers-evicted", format!("broker {id} evicts idle producers of {paths}"))
+                .cause(
+                    "a partition has reached vltava.max.producers.per.partition; a retry of an evicted producer can \
+                     be written twice",
+                )
+                .remedy("make the applications reuse their producers, or raise that key and vltava.memory.bytes")
+        }
         "store-failing" => Finding::error("store-failing", format!("broker {id} cannot use the object store"))
             .cause(text(alert))
             .remedy("correct this before the disks fill; `vltava store check` with that node's file tests the store"),

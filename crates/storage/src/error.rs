@@ -33,7 +33,10 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// There is no memory for one more producer until idle ones are forgotten.
-    #[error("the producer state on this broker has reached its limit of {limit} bytes (vltava.producer.memory.bytes)")]
+    #[error(
+        "this topic has too many producer ids: their state has reached its {limit} bytes of \
+         vltava.producer.memory.bytes; reuse producers instead of creating new ones"
+    )]
     TooManyProducers {
         /// The bytes that they may take.
         limit: usize,

@@ -60,6 +60,7 @@ pub use log::{
     Truncated, Verified,
 };
 pub use log::{CleanerPosition, Deletion, LocalSegment, StartState, StreamCleaner, Tiering};
+pub use log::{FloodedTopic, ProducerPressure};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};
 pub use remote_index::{AbortedList, IndexBuilder, RemoteIndex};

@@ -78,7 +78,9 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     repeat_blocking(node, group, every("producer.id.expiration.check.interval.ms"), |node| {
         node.all_partitions().iter().for_each(|partition| partition.log().expire_producers());
     });
-    repeat_blocking(node, group, FLUSH_CHECK, |node| {
+    let flooded_topics = parking_lot::Mutex::default();
+    repeat_blocking(node, group, FLUSH_CHECK, move |node| {
+        log_memory::report_floods(node, &mut flooded_topics.lock());
         flush(node);
         trim(node);
         log_memory::shrink_indexes(node);

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use observe::Seldom;
-use storage::{Log, LogMemory, StorageError};
+use storage::{FloodedTopic, Log, LogMemory, ProducerPressure, StorageError};
 
 use crate::node::Node;
 use crate::partition::Partition;
@@ -12,21 +12,61 @@ use crate::partition::Partition;
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;
 
-/// Forgets silent producers where memory gets short, so that new ones need not be refused.
+/// A log line names at most this many topics.
+const MAX_LOGGED_TOPICS: usize = 10;
+
+/// Expires idle producers early where memory gets short, so that new ones need not be rejected.
 pub(crate) fn forget_producers(node: &Node) {
-    let limit = node.settings.get_long("vltava.producer.memory.bytes") as usize;
-    forget_silent(&node.memory.logs, limit, || node.all_partitions());
+    forget_silent(&node.memory.logs, || node.all_partitions());
 }
 
 /// A follower may become the leader, and should then know every producer that the old leader knew. So followers
-/// forget only if the node would otherwise reject new producers.
-pub(crate) fn forget_silent(memory: &LogMemory, limit: usize, partitions: impl Fn() -> Vec<Arc<Partition>>) {
-    if memory.producer_bytes() <= limit / 4 * 3 {
+/// expire producers early only if their topic would otherwise reject new ones on this broker.
+pub(crate) fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc<Partition>>) {
+    if memory.has_ample_producer_memory() {
         return;
     }
-    let (leaders, followers): (Vec<_>, Vec<_>) = partitions().into_iter().partition(|it| it.is_leader());
-    for partition in leaders.iter().chain(followers.iter().take_while(|_| memory.producer_bytes() >= limit)) {
-        partition.log().expire_producers_after(SILENT_MS);
+    let expire = |mut partitions: Vec<Arc<Partition>>, from: ProducerPressure| {
+        // Chosen first, so that all partitions of a topic expire and it does not stay just below its limit.
+        partitions.retain(|it| it.log().options().memory.producer_pressure() >= from);
+        partitions.iter().for_each(|it| it.log().expire_producers_after(SILENT_MS));
+    };
+    let (leaders, followers) = partitions().into_iter().partition(|it| it.is_leader());
+    let is_short = memory.is_short_of_producer_memory();
+    expire(leaders, if is_short { ProducerPressure::Normal } else { ProducerPressure::High });
+    expire(followers, ProducerPressure::Full);
+}
+
+/// Logs the topics that have begun or ceased to have too many producer ids. `reported` is the last call's list.
+pub(crate) fn report_floods(node: &Node, reported: &mut Vec<FloodedTopic>) {
+    let flooded = node.memory.logs.flooded_topics(node.clock.monotonic());
+    let begun = || flooded.iter().filter(|it| reported.binary_search(it).is_err());
+    if let Some(topics) = names(begun().filter(|it| it.is_rejecting)) {
+        tracing::warn!(
+            topics,
+            "too many producer ids: new producers of these topics are rejected until idle ones expire; make the \
+             applications reuse their producers, lower producer.id.expiration.ms, or raise vltava.memory.bytes"
+        );
+    }
+    if let Some(topics) = names(begun().filter(|it| !it.is_rejecting)) {
+        tracing::warn!(
+            topics,
+            "too many producer ids: partitions of these topics evict their idlest producers at \
+             vltava.max.producers.per.partition; make the applications reuse their producers"
+        );
+    }
+    let ended = reported.iter().filter(|old| flooded.binary_search_by(|it| it.name.cmp(&old.name)).is_err());
+    if let Some(topics) = names(ended) {
+        tracing::info!(topics, "the producer state of these topics is within its limits again");
+    }
+    *reported = flooded;
+}
+
+fn names<'t>(mut topics: impl Iterator<Item = &'t FloodedTopic>) -> Option<String> {
+    let named: Vec<&str> = topics.by_ref().take(MAX_LOGGED_TOPICS).map(|it| it.name.as_str()).collect();
+    match topics.count() {
+        0 => (!named.is_empty()).then(|| named.join(",")),
+        more => Some(format!("{} and {more} more", named.join(","))),
     }
 }
 

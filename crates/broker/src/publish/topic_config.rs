@@ -72,7 +72,7 @@ impl TopicConfig {
             expiration_ms: plain("producer.id.expiration.ms").and_then(|value| value.parse().ok()),
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
-        let mut options_of_log = log_options(&options, &producers, settings, memory);
+        let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
         let copied_retention = crate::mirrors::defer_retention(image, topic, &mut options_of_log);
         TopicConfig {
             options: Arc::new(options_of_log),

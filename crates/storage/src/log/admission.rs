@@ -51,6 +51,9 @@ impl Log {
         sequence: i32,
     ) -> Result<(), StorageError> {
         let room = memory.check_producers();
+        if room.is_ok() && open.producers.is_full() && !open.producers.knows(producer_id) {
+            memory.note_producer_eviction(self.clock.monotonic());
+        }
         let may_overtake = sequence > 0 && self.may_overtake(producer_id, sequence);
         if (room.is_ok() && !may_overtake) || open.producers.knows(producer_id) {
             return Ok(());

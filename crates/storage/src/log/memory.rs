@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use batch::Header;
 
 use super::Log;
+use super::producer_memory::{FloodedTopic, ProducerMemory, ProducerPressure, TopicAccount};
 use super::tail::{LEASED_BYTES, Tail};
 use super::writer::OpenLog;
 use crate::Origin;
@@ -16,70 +18,111 @@ use crate::producers::Producers;
 
 /// What the logs take whose options have it. Clones count together.
 #[derive(Clone, Debug)]
-pub struct LogMemory(Arc<Counts>);
+pub struct LogMemory {
+    counts: Arc<Counts>,
+    /// The topic that producer state is charged to.
+    topic: Arc<TopicAccount>,
+}
 
 #[derive(Debug)]
 struct Counts {
-    producers: AtomicUsize,
+    producers: ProducerMemory,
     indexes: AtomicUsize,
     segments: AtomicUsize,
     tails: AtomicUsize,
     tail_limit: AtomicUsize,
-    producer_limit: usize,
     segment_limit: usize,
 }
 
 impl LogMemory {
-    /// While producers take so many bytes, logs refuse those that they do not know yet. While there are so many segments, only large ones are closed.
+    /// The topics share `producer_limit` bytes for producer state. With `segment_limit` segments, only large ones roll.
     pub fn new(producer_limit: usize, segment_limit: usize) -> LogMemory {
-        let (producers, indexes, segments, tails, tail_limit) = Default::default();
-        LogMemory(Arc::new(Counts { producers, indexes, segments, tails, tail_limit, producer_limit, segment_limit }))
+        let (indexes, segments, tails, tail_limit) = Default::default();
+        let producers = ProducerMemory::new(producer_limit);
+        let counts = Arc::new(Counts { producers, indexes, segments, tails, tail_limit, segment_limit });
+        LogMemory { counts, topic: Arc::default() }
+    }
+
+    /// The same memory for the logs of one topic, which has its own limit for producer state.
+    pub fn for_topic(&self, name: &str) -> LogMemory {
+        LogMemory { counts: self.counts.clone(), topic: self.counts.producers.account(name) }
     }
 
     /// Lets logs enlarge their tail caches while these and the indexes together stay within this many bytes.
     pub fn limit_tails(&self, bytes: usize) {
-        self.0.tail_limit.store(bytes, Ordering::Relaxed);
+        self.counts.tail_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// Bytes that enlarged tail caches may take. [`Log::release_tail`] frees those of a log.
     pub fn tail_bytes(&self) -> usize {
-        self.0.tails.load(Ordering::Relaxed)
+        self.counts.tails.load(Ordering::Relaxed)
     }
 
     pub(super) fn lease_tail(&self) -> Option<TailLease> {
-        let (used, limit) = (self.tail_bytes(), self.0.tail_limit.load(Ordering::Relaxed));
+        let (used, limit) = (self.tail_bytes(), self.counts.tail_limit.load(Ordering::Relaxed));
         let is_granted = used + LEASED_BYTES + self.index_bytes() <= limit
-            && self.0.tails.compare_exchange(used, used + LEASED_BYTES, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+            && self
+                .counts
+                .tails
+                .compare_exchange(used, used + LEASED_BYTES, Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok();
         is_granted.then(|| TailLease(self.clone()))
     }
 
     /// Segments of the logs that were opened for writing.
     pub fn segments(&self) -> usize {
-        self.0.segments.load(Ordering::Relaxed)
+        self.counts.segments.load(Ordering::Relaxed)
     }
 
     /// Are there so many that small ones are not closed?
     pub fn has_too_many_segments(&self) -> bool {
-        self.segments() >= self.0.segment_limit
+        self.segments() >= self.counts.segment_limit
     }
 
     /// Bytes that producers take.
     pub fn producer_bytes(&self) -> usize {
-        self.0.producers.load(Ordering::Relaxed)
+        self.counts.producers.bytes()
+    }
+
+    /// How close this topic's producer state is to its limit.
+    pub fn producer_pressure(&self) -> ProducerPressure {
+        self.counts.producers.pressure(&self.topic)
+    }
+
+    /// If true, no topic's producer state is close to its limit.
+    pub fn has_ample_producer_memory(&self) -> bool {
+        self.counts.producers.is_ample()
+    }
+
+    /// Are the topics that are not close to their own limits together short of memory for producer state?
+    pub fn is_short_of_producer_memory(&self) -> bool {
+        self.counts.producers.is_short_for_all()
+    }
+
+    /// The topics with too many producer ids at this time of the monotonic clock, sorted by name.
+    pub fn flooded_topics(&self, now: Duration) -> Vec<FloodedTopic> {
+        self.counts.producers.flooded_topics(now)
+    }
+
+    pub(super) fn note_producer_eviction(&self, now: Duration) {
+        self.counts.producers.note_eviction(&self.topic, now);
     }
 
     fn is_full(&self) -> bool {
-        self.producer_bytes() >= self.0.producer_limit
+        self.producer_pressure() == ProducerPressure::Full
     }
 
-    /// An error where there is no room for one more producer. Forgetting another one instead would let its batches in twice.
+    /// Fails if the topic has no memory for one more producer. Evicting another one could duplicate its batches.
     pub(super) fn check_producers(&self) -> Result<(), StorageError> {
-        if self.is_full() { Err(StorageError::TooManyProducers { limit: self.0.producer_limit }) } else { Ok(()) }
+        if self.is_full() {
+            return Err(StorageError::TooManyProducers { limit: self.counts.producers.limit_of(&self.topic) });
+        }
+        Ok(())
     }
 
     /// Bytes that indexes take. [`Log::evict_index`] and [`Log::roll`] free those of a log.
     pub fn index_bytes(&self) -> usize {
-        self.0.indexes.load(Ordering::Relaxed)
+        self.counts.indexes.load(Ordering::Relaxed)
     }
 }
 
@@ -92,7 +135,7 @@ impl Default for LogMemory {
 
 impl PartialEq for LogMemory {
     fn eq(&self, other: &LogMemory) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        Arc::ptr_eq(&self.topic, &other.topic)
     }
 }
 
@@ -102,7 +145,7 @@ pub(super) struct TailLease(LogMemory);
 
 impl Drop for TailLease {
     fn drop(&mut self) {
-        self.0.0.tails.fetch_sub(LEASED_BYTES, Ordering::Relaxed);
+        self.0.counts.tails.fetch_sub(LEASED_BYTES, Ordering::Relaxed);
     }
 }
 
@@ -113,7 +156,7 @@ pub(crate) struct Counted {
     part: Part,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Part {
     producers: usize,
     index: usize,
@@ -130,24 +173,27 @@ impl Counted {
         segments: usize,
     ) {
         let part = Part { producers: producers.bytes(), index, segments };
-        if !counted.as_ref().is_some_and(|it| (&it.of, it.part) == (of, part)) {
-            *counted = Some(Counted::new(of, part));
+        match counted {
+            Some(counted) if counted.of == *of => counted.set(part),
+            _ => counted.insert(Counted { of: of.clone(), part: Part::default() }).set(part),
         }
     }
 
-    fn new(of: &LogMemory, part: Part) -> Counted {
-        of.0.producers.fetch_add(part.producers, Ordering::Relaxed);
-        of.0.indexes.fetch_add(part.index, Ordering::Relaxed);
-        of.0.segments.fetch_add(part.segments, Ordering::Relaxed);
-        Counted { of: of.clone(), part }
+    fn set(&mut self, part: Part) {
+        if part == self.part {
+            return;
+        }
+        let (counts, before) = (&self.of.counts, std::mem::replace(&mut self.part, part));
+        counts.producers.resize(&self.of.topic, before.producers, part.producers);
+        // The addition wraps, so it also subtracts.
+        counts.indexes.fetch_add(part.index.wrapping_sub(before.index), Ordering::Relaxed);
+        counts.segments.fetch_add(part.segments.wrapping_sub(before.segments), Ordering::Relaxed);
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.of.0.producers.fetch_sub(self.part.producers, Ordering::Relaxed);
-        self.of.0.indexes.fetch_sub(self.part.index, Ordering::Relaxed);
-        self.of.0.segments.fetch_sub(self.part.segments, Ordering::Relaxed);
+        self.set(Part::default());
     }
 }
 

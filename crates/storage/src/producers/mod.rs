@@ -149,6 +149,11 @@ impl Producers {
         self.entries.len()
     }
 
+    /// Would one more producer evict idle ones?
+    pub(crate) fn is_full(&self) -> bool {
+        self.entries.len() >= self.limit
+    }
+
     /// Is anything remembered of this one?
     pub(crate) fn knows(&self, producer_id: i64) -> bool {
         self.entries.contains_key(&producer_id) || self.verifications.contains_key(&producer_id)

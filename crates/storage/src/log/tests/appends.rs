@@ -14,7 +14,8 @@ fn unused_log_makes_nothing_on_disk() {
     assert!(!bench.disk.exists(Path::new("/logs/orders-3")));
     assert_eq!(bench.log().topic_id(), Uuid::from_bytes([7; 16]), "and is known after a restart");
     assert_eq!(bench.append(1, 10).base_offset, 0);
-    let names = ["00000000000000000000.log", "leader-epoch-checkpoint", "partition.metadata"];
+    let names =
+        ["00000000000000000000.log", "leader-epoch-checkpoint", "partition.metadata", "vltava-gaps-0-0.deleted"];
     assert_eq!(bench.names(), names);
 }
 
@@ -344,6 +345,21 @@ fn no_batch_overtakes_one_that_was_refused_for_want_of_memory() {
     bench.log().expire_producers_after(0);
     assert_eq!(memory.producer_bytes(), 0);
     assert_eq!((send(2, 1), send(2, 0), send(2, 1)), (Err(ErrorCode::KafkaStorageError), Ok(1), Ok(2)));
+}
+
+#[test]
+fn flood_on_one_partition_rejects_new_producers_of_its_topic_only() {
+    let memory = LogMemory::new(30_000, usize::MAX);
+    let log_of = |topic| Bench::new(LogOptions { memory: memory.for_topic(topic), ..LogOptions::default() });
+    let [flooded, sibling, quiet] = ["flood", "flood", "quiet"].map(log_of);
+    let send = |bench: &Bench, id| bench.log().append(Append::from_client(from_producer(id, 0, 0, 1, false), 0));
+    assert!((0..1_000).any(|id| send(&flooded, id).is_err()));
+    for (bench, is_accepted) in [(&sibling, false), (&quiet, true)] {
+        assert_eq!(send(bench, 5_000).is_ok(), is_accepted);
+        assert_eq!(bench.log().begin_verification(5_001, 0, 0, false).is_ok(), is_accepted);
+    }
+    drop(flooded);
+    assert!(send(&sibling, 5_000).is_ok());
 }
 
 #[test]

@@ -91,6 +91,16 @@ fn examine_logs(node: &Node) -> (Found, bool) {
         add("corrupt-log", NO_NODE, &name, name.to_string());
     }
     let partitions = &node.broker().partitions;
+    for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
+        let kind = if topic.is_rejecting { "producers-rejected" } else { "producers-evicted" };
+        // The partition with the most producers stands for the topic.
+        let count = image.topic(&topic.name).map_or(0, |it| it.partitions.len() as i32);
+        let local = partitions.topic(&topic.name);
+        let replicas = (0..count).filter_map(|number| local.as_ref()?.partition(number));
+        if let Some(largest) = replicas.max_by_key(|it| it.log().producer_count()) {
+            add(kind, NO_NODE, largest.log().partition(), topic.name);
+        }
+    }
     if !partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
         return (found, false);
     }
