@@ -23,7 +23,10 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive()).await);
     let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
-    Ok((quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect(), snapshot))
+    let mut all: Vec<Finding> = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
+    // An unfit node is the cause of the other findings, such as a voter that is behind.
+    all.sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));
+    Ok((all, snapshot))
 }
 
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
@@ -220,7 +223,8 @@ fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
 
 fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
     let is_displaced = |it: &Partition| {
-        let preferred = it.replicas.first().copied().filter(|id| it.isr.contains(id));
+        let preferred =
+            it.replicas.first().copied().filter(|id| it.isr.contains(id) && !snapshot.unfit.contains_key(id));
         it.reassignment.is_none() && it.leader.is_some() && preferred.is_some() && preferred != it.leader
     };
     Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")

@@ -8,7 +8,7 @@
 //! Otherwise the response waits until they hold again, or until every possible successor has the records. So a late
 //! probe costs a round of replication and no error, and a cut costs at most the records of one lease.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use observe::{Counter, Seldom};
@@ -27,6 +27,8 @@ const MAX_LINES: u32 = 100;
 pub(crate) struct AckLease {
     /// In milliseconds of the monotonic clock; `u64::MAX` without fast failure detection.
     until: AtomicU64,
+    /// The controller may replace this broker because it is unfit, although its probes arrive.
+    is_suspended: AtomicBool,
     /// A follower that lacks records counts as cut off when it has not fetched for this time.
     follower_timeout: Duration,
     /// Produce responses that have waited for the lease.
@@ -39,6 +41,7 @@ impl AckLease {
     pub(super) fn new(follower_timeout: Duration) -> AckLease {
         AckLease {
             until: AtomicU64::new(u64::MAX),
+            is_suspended: AtomicBool::new(false),
             follower_timeout,
             delayed_responses: Counter::default(),
             lost_records: Counter::default(),
@@ -50,12 +53,17 @@ impl AckLease {
         self.until.store(millis(until), Ordering::Release);
     }
 
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_enabled(&self) -> bool {
-        self.until.load(Ordering::Relaxed) != u64::MAX
+        self.until.load(Ordering::Relaxed) != u64::MAX || self.is_suspended.load(Ordering::Relaxed)
     }
 
     pub(crate) fn holds(&self, now: Duration) -> bool {
-        millis(now) < self.until.load(Ordering::Acquire) || canary::planted("lease-never-expires")
+        millis(now) < self.until.load(Ordering::Acquire) && !self.is_suspended.load(Ordering::Relaxed)
+            || canary::planted("lease-never-expires")
     }
 }
 

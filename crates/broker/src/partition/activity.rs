@@ -19,6 +19,8 @@ pub(crate) struct Activity {
     pub(crate) high_watermarks: Flag,
     /// The publisher has applied metadata to a replica.
     pub(crate) roles: Flag,
+    /// Other brokers have taken over, and this one cannot apply that.
+    pub(crate) is_replaced: AtomicBool,
     /// A topic may have `flush.ms` or `flush.messages`.
     pub(crate) flush_rules: Flag,
     /// The controller may have the wrong log directory for a replica.

@@ -2,6 +2,7 @@
 //!
 //! Batches are queued first and written by `write_queued`: requests that arrive together on a connection cost one write a partition.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batch::{BatchError, BatchView, Compression, ProduceRules, ValidatedBatch, validate_produce_streaming};
@@ -153,6 +154,11 @@ impl Partition {
     /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.
     fn queue_batch(&self, term: Option<Term>, needs_isr: bool, mut append: Append) -> Result<QueuedBatch, AppendError> {
         let (header, repacked, size) = (*append.batch.header(), append.batch.is_repacked(), append.batch.size());
+        // The batch would wait for a disk that hangs, and its producer would not look for the new leader.
+        if self.context.activity.is_replaced.load(Ordering::Relaxed) && self.log.is_slow() {
+            self.log.note_rejected_batch(header.producer_id(), header.base_sequence());
+            return Err(AppendError::NotLeader);
+        }
         self.with_patience(|| {
             let _gate = self.lock_write_gate();
             let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_upload(size).map(|()| led));

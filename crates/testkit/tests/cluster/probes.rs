@@ -41,6 +41,21 @@ async fn broker_is_ready_when_it_is_back_in_every_isr() {
 }
 
 #[tokio::test]
+async fn only_broker_with_a_full_disk_names_the_cause_and_stays_in_service() {
+    let (port, disk) = (free_port(), runtime::SimulatedDisk::new(1));
+    let listener = format!("127.0.0.1:{port}");
+    let _broker = testkit::TestBroker::on(disk.disk(), &[("vltava.metrics.listener", &listener)]).await;
+    assert!(is_ok(port, "/health").await && is_ok(port, "/ready").await);
+    disk.set_full(true);
+    eventually("the broker is unhealthy", async || !is_ok(port, "/health").await).await;
+    for (path, status) in [("/health", "HTTP/1.0 503"), ("/ready?in-sync", "HTTP/1.0 200")] {
+        let response = get(port, path).await;
+        assert!(response.starts_with(status) && response.contains("full-disk: a disk is full"), "{response}");
+    }
+    assert!(get(port, "/metrics").await.contains("vltava_node_unfit{cause=\"full-disk\"} 1"));
+}
+
+#[tokio::test]
 async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one() {
     let (port, [first, second]) = (free_port(), [FIRST_CONTROLLER, FIRST_CONTROLLER + 1]);
     let mut cluster =

@@ -146,6 +146,7 @@ impl SelfCheck {
             problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
         }
         self.log(&problems);
+        self.suspend_lease(&problems);
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
         self.disconnect_clients();
         if !symptoms.is_empty() {
@@ -199,7 +200,7 @@ impl SelfCheck {
                     let (remedy, cause) = (cause.remedy(), cause.name());
                     tracing::error!(
                         cause,
-                        "this node is unfit, and fitter replicas take over its work: {text}; {remedy}"
+                        "this node is unfit, and hands over what fitter replicas can take: {text}; {remedy}"
                     );
                 });
             }
@@ -213,12 +214,26 @@ impl SelfCheck {
         });
     }
 
+    /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged record.
+    fn suspend_lease(&self, problems: &[Problem]) {
+        let may_be_replaced = |it: &Problem| match it.stage {
+            Stage::Suspected => true,
+            Stage::Confirmed => self.node.fitness.has_fit_peer(),
+            Stage::Recovering => false,
+        };
+        let is_suspended = problems.iter().any(|it| it.cause.stops_node() && may_be_replaced(it));
+        self.node.detector.lease.acks.set_suspended(is_suspended);
+    }
+
     /// A leader that cannot apply its replacement keeps its clients waiting. After a disconnect they refresh their
     /// metadata. The first one comes a check later than the change, when the other brokers have applied it.
     fn disconnect_clients(&mut self) {
-        let now = self.node.clock.monotonic();
+        let (now, misleads) = (self.node.clock.monotonic(), self.node.fitness.misleads_clients());
+        if let Some(broker) = &self.node.broker {
+            broker.partitions.activity().is_replaced.store(misleads, Ordering::Relaxed);
+        }
         self.disconnect = match self.disconnect {
-            _ if !self.node.fitness.misleads_clients() => None,
+            _ if !misleads => None,
             None => Some((now, DISCONNECT_PAUSE)),
             Some((due, pause)) if due <= now => {
                 self.node.memory.connections.close_clients();

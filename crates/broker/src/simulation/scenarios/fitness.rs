@@ -167,6 +167,35 @@ fn leader_with_stale_metadata_steps_aside_unless_the_isr_needs_it() {
 }
 
 #[test]
+fn leader_that_steps_aside_loses_no_acks_1_record() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    // In the simulation the appends continue, as they do if only the metadata disk hangs.
+    world.hang_disk(A, Blocked::DiskThreads, 8_000);
+    let began = world.clock.monotonic();
+    world.run_for(2_000);
+    let mut responses = Vec::new();
+    while world.clock.monotonic() < began + Duration::from_millis(4_000) {
+        let value = responses.len().to_string();
+        let (network, mut request) = (world.network.clone(), produce(&place(), batch(&value), None));
+        request.acks = 1;
+        responses.push(world.begin(async move {
+            let mut connection = Connection::open(&network, A, "producer", Random::seeded(0))?;
+            let response = connection.ask(11, &request).await.ok()?;
+            (response.responses[0].partition_responses[0].error_code == 0).then_some(value)
+        }));
+        world.run_for(40);
+    }
+    assert_eq!(world.registration().leader, B);
+    world.settle();
+    let acknowledged: Vec<String> = responses.iter().filter_map(|it| world.finish(it)).collect();
+    let values = world.values();
+    assert!(
+        !acknowledged.is_empty() && acknowledged.iter().all(|it| values.contains(it)),
+        "{acknowledged:?} {values:?}"
+    );
+}
+
+#[test]
 fn broker_without_reports_counts_as_fit() {
     let mut world = cluster(&separate(), &[A, B, C], &[]);
     for broker in [B, C] {
