@@ -1,12 +1,15 @@
 //! A log report as a tagged field of BrokerHeartbeat. Apache Kafka's controller skips it.
 
 use metadata::controller::{Completeness, LogReport, ReportedLog};
+use types::LeaderEpoch;
 use wire::log_report_data::{CoveredBroker, Log};
-use wire::{BrokerHeartbeatRequest, LogReportData, Message};
+use wire::{BrokerHeartbeatRequest, LogReportData, Message, UnknownTags};
 
 const TAG: u32 = 10_010;
 /// An empty field inside the report, for `LogReport::has_rebooted`.
 const REBOOTED_TAG: u32 = 10_016;
+/// An int32 inside a log, for `LogReport::deletions`.
+const DELETION_TAG: u32 = 10_048;
 /// In the order of their codes.
 const COMPLETENESS: [Completeness; 5] = [
     Completeness::Unreadable,
@@ -27,7 +30,7 @@ pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
         start_offset: log.start_offset,
         end_offset: log.end_offset,
         completeness: COMPLETENESS.iter().position(|it| *it == log.completeness).unwrap_or(0) as i8,
-        ..Default::default()
+        unknown_tags: deletion_field(report.deletions.get(&(topic_id, partition))),
     });
     let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
     let mut data = LogReportData { logs: logs.collect(), covered_brokers: covered.collect(), ..Default::default() };
@@ -37,6 +40,12 @@ pub(crate) fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
     if let Ok(bytes) = data.to_bytes(0) {
         request.unknown_tags.push(TAG, bytes);
     }
+}
+
+fn deletion_field(epoch: Option<&LeaderEpoch>) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    epoch.into_iter().for_each(|epoch| tags.push(DELETION_TAG, epoch.to_be_bytes().to_vec().into()));
+    tags
 }
 
 /// `None` if the request has no valid report.
@@ -58,6 +67,10 @@ pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
             end_offset,
             completeness,
         };
+        let deletion = it.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == DELETION_TAG);
+        if let Some(epoch) = deletion.and_then(|(_, bytes)| bytes.first_chunk()) {
+            report.deletions.insert((it.topic_id, it.partition), LeaderEpoch::from_be_bytes(*epoch));
+        }
         report.logs.insert((it.topic_id, it.partition), log);
     }
     Some(report)

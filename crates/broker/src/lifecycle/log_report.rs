@@ -3,7 +3,7 @@
 
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
-use types::{NO_EPOCH, NO_NODE};
+use types::{LeaderEpoch, NO_EPOCH, NO_NODE};
 
 use crate::directories::is_electable;
 use crate::directories::leaderless::Key;
@@ -29,8 +29,14 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
         let is_confirmed = !is_unconfirmed && registration.is_some_and(|it| is_electable(it, node.id));
         let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
+        report.deletions.extend(deleted_epoch(node, key).map(|epoch| (key, epoch)));
     }
     Some(report)
+}
+
+fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
+    let start = node.broker().partitions.topic_by_id(topic_id)?.partition(number)?.explained_log_start();
+    start.deletion.filter(|it| it.offset == start.offset).map(|it| it.epoch)
 }
 
 /// `None` if the replica's role has changed since the image.

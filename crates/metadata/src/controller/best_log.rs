@@ -72,6 +72,8 @@ pub struct ReportedLog {
 pub struct LogReport {
     /// The logs, by topic id and partition.
     pub logs: BTreeMap<(Uuid, i32), ReportedLog>,
+    /// The logs that start where DeleteRecords moved their start, with the highest leader epoch that it deleted.
+    pub deletions: BTreeMap<(Uuid, i32), LeaderEpoch>,
     /// Fenced brokers, with their epochs, whose committed records this broker has fsynced.
     pub covered: Vec<(NodeId, i64)>,
     /// The machine has restarted since the intact logs were written, so they may be a restored block snapshot.
@@ -103,6 +105,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, ep
         let partition = draft.image().topic_by_id(*topic_id).and_then(|topic| topic.partitions.get(number));
         partition.is_some_and(|it| !it.has_leader() && it.replicas.contains(&broker))
     });
+    report.deletions.retain(|key, _| report.logs.contains_key(key));
     let concerned: Vec<_> = report.logs.keys().copied().collect();
     soft.reports.insert(broker, (epoch, Arc::new(report)));
     draft.reports = soft.reports.clone();
@@ -116,6 +119,8 @@ struct Known<'c> {
     covered: &'c [(NodeId, i64)],
     has_rebooted: bool,
     is_eligible: bool,
+    /// See [`LogReport::deletions`].
+    deleted_epoch: Option<LeaderEpoch>,
     is_last_leader: bool,
     /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
     lacks_directory: bool,
@@ -145,6 +150,16 @@ impl Known<'_> {
         (theirs.last_epoch.saturating_add(1)..own.leader_epoch - 1).contains(&own.last_epoch)
             && theirs.last_epoch != NO_EPOCH
             && (own.high_watermark..theirs.end_offset).contains(&own.last_epoch_start)
+    }
+
+    /// Does this log add nothing to `other` but records that were deleted? As the leader it would serve them again.
+    fn has_missed_deletion_of(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        let is_prefix = own.last_epoch == theirs.last_epoch && own.end_offset <= theirs.end_offset;
+        let is_deleted = |epoch: LeaderEpoch| own.last_epoch <= epoch && own.end_offset <= theirs.start_offset;
+        !self.is_eligible
+            && own.start_offset < theirs.start_offset
+            && other.deleted_epoch.is_some_and(|epoch| is_prefix || is_deleted(epoch))
     }
 
     fn has_committed_records(&self) -> bool {
@@ -193,6 +208,7 @@ impl<'c> Comparison<'c> {
                     let lacks_directory =
                         log.end_offset == 0 && partition.directory_of(broker.id).is_some_and(is_absent);
                     comparison.known.push(Known {
+                        deleted_epoch: report.deletions.get(&key).copied(),
                         id: broker.id,
                         log,
                         covered: &report.covered,
@@ -279,7 +295,9 @@ impl<'c> Comparison<'c> {
         self.known.iter().rev().filter(|it| is_wanted(it)).max_by_key(|it| {
             let preference = (self.candidates.can(it.id), it.has_committed_records(), Reverse(it.log.start_offset));
             let is_superseded = self.known.iter().any(|other| it.is_superseded_by(other));
-            (it.log.end_offset >= min_end, !is_superseded, it.position(), preference)
+            let is_outdated =
+                self.known.iter().any(|other| it.has_missed_deletion_of(other) && self.candidates.can(other.id));
+            (it.log.end_offset >= min_end, !is_superseded, !is_outdated, it.position(), preference)
         })
     }
 

@@ -298,14 +298,15 @@ fn respond(
             let gap_limits = gap_limits.and_then(|it| it.partition.gap_limits_from(slot.wanted.fetch_offset));
             let referral = slot.referral.take().filter(|_| matches!(found, Found::Data(_)));
             let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
+            // In the order of their tags.
             if let Some(purged) = purged {
                 response.unknown_tags.push(PURGED_OFFSET_TAG, purged);
             }
-            if let Some(start) = start.filter(|it| it.deletion.is_some()) {
-                response.unknown_tags.push(LOG_START_TAG, start.encode());
-            }
             if let Some(limits) = gap_limits {
                 gaps::encode(limits, &mut response.unknown_tags);
+            }
+            if let Some(start) = start.filter(|it| it.deletion.is_some()) {
+                response.unknown_tags.push(LOG_START_TAG, start.encode());
             }
             if let Some(referral) = referral {
                 response.unknown_tags.push(REFERRAL_TAG, referral.encode());

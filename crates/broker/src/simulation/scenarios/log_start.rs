@@ -13,7 +13,8 @@ const DAY_MS: i64 = 86_400_000;
 fn with_records(shape: &Shape, replicas: &[NodeId]) -> World {
     let mut world = cluster(shape, replicas, &[("internal.segment.bytes", "220")]);
     (0..9).for_each(|number| world.write(A, &number.to_string()));
-    world.run_for(1_000);
+    let is_committed = |world: &World| replicas.iter().all(|id| world.replica(*id).unwrap().high_watermark() == 9);
+    world.wait_for("a follower lacks the high watermark", WAIT_MS, is_committed);
     assert_eq!(segments(&world, A).len(), 3);
     world
 }
@@ -105,6 +106,9 @@ fn deleted_records_stay_deleted_when_all_brokers_die() {
         // Only the followers can know of the deletion.
         world.replace_disk(A, &world.shape.format_of_replacement(A));
         [1, B, C, A].into_iter().for_each(|node| world.restart(node));
+        let leader = |world: &World| ALL.into_iter().filter_map(|id| world.replica(id)).find(|it| it.is_leader());
+        world.wait_for("no election", WAIT_MS, |world| leader(world).is_some());
+        assert_eq!(leader(&world).unwrap().log_start(), offset);
         world.settle();
         assert_eq!(starts(&world, &ALL), [offset; 3]);
         assert!(ALL.iter().all(|broker| strays(&world, *broker).is_empty()));

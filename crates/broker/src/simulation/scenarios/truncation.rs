@@ -14,9 +14,9 @@ fn killed_leader_drops_its_uncommitted_records_without_a_copy() {
     let _response = world.begin(world.send(A, "uncommitted"));
     world.wait_for("no append", WAIT_MS, |world| world.replica(A).unwrap().log_end() == 2);
     world.kill(A);
-    world.network.heal();
     world.await_leader(B);
     world.write(B, "next");
+    world.network.heal();
     world.restart(A);
     world.settle();
     assert_eq!((world.values(), strays(&world, A)), (vec!["committed".to_owned(), "next".to_owned()], Vec::new()));
