@@ -14,10 +14,12 @@ pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
 }
 
 /// Makes a request include the alerts, and the [unfit nodes](crate::fitness::unfit).
-pub fn request(mut request: DescribeActivityRequest) -> DescribeActivityRequest {
+pub fn request(request: DescribeActivityRequest) -> DescribeActivityRequest {
+    // Tags must ascend.
+    let mut request = crate::fitness::request(request);
     request.include_status = true;
     request.unknown_tags.push(LOG_ALERTS_TAG, Default::default());
-    crate::fitness::request(request)
+    request
 }
 
 /// The findings in a broker's response to a [`request`].

@@ -49,3 +49,34 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
             .nodes([id])
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use wire::Message;
+    use wire::fitness::{Cause, Report, Stage};
+
+    use super::*;
+
+    #[test]
+    fn request_for_alerts_and_fitness_can_be_encoded() {
+        crate::alerts::request(DescribeActivityRequest::default()).to_bytes(0).unwrap();
+    }
+
+    #[test]
+    fn silent_node_is_known_from_the_others_and_a_responding_one_from_itself() {
+        let report = |stage| {
+            let problem = Problem { cause: Cause::HungDisk, stage, directory: types::Uuid::ZERO, path: "/a".into() };
+            Report { problems: vec![problem], ..Report::default() }
+        };
+        let response = |reports: &[(NodeId, Report)]| {
+            let mut response = DescribeActivityResponse::default();
+            FitnessData::of(reports.iter().map(|(id, it)| (id, it))).add_to(&mut response.unknown_tags);
+            response
+        };
+        let first =
+            response(&[(1, report(Stage::Suspected)), (2, report(Stage::Confirmed)), (3, report(Stage::Confirmed))]);
+        let second = response(&[(2, Report::default())]);
+        let found: Vec<Finding> = findings(&unfit([(1, &first), (2, &second)].into_iter()), Severity::Error).collect();
+        assert_eq!(found.iter().map(|it| (it.check, &it.nodes[..])).collect::<Vec<_>>(), [("hung-disk", &[3][..])]);
+    }
+}

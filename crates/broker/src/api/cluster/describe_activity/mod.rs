@@ -57,6 +57,10 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.include_clients {
         (response.client_count, response.clients) = clients(node, &selection);
     }
+    let wants_fitness = wire::FitnessData::is_in(&request.unknown_tags);
+    if wants_fitness && context.would_allow(Operation::Describe, Resource::CLUSTER) {
+        node.fitness.describe().add_to(&mut response.unknown_tags);
+    }
     if client_metrics::is_requested(&request) {
         response.unknown_tags = client_metrics::tags(node, &request);
     }
@@ -65,10 +69,6 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     }
     if let Some(principal) = activity_tags::text(&request.unknown_tags, PRINCIPAL).and(context.principal()) {
         response.unknown_tags.push(PRINCIPAL, principal.to_string().into());
-    }
-    let wants_fitness = wire::FitnessData::is_in(&request.unknown_tags);
-    if wants_fitness && context.would_allow(Operation::Describe, Resource::CLUSTER) {
-        node.fitness.describe().add_to(&mut response.unknown_tags);
     }
     if request.include_denials {
         response.denials = node.activity.denials.list();
