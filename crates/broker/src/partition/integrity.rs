@@ -15,7 +15,7 @@ pub(super) struct Integrity {
     /// By base offset, with the kind of read that shows the corruption.
     corrupt: BTreeMap<Offset, Gaps>,
     is_replaceable: bool,
-    /// The start of a gap that a leader has sent without a known cause.
+    /// The start of a gap without a known cause that a leader has sent, or that a read has passed.
     inherited_gap: Option<Offset>,
     awaited: Vec<Awaited>,
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use runtime::FileSlice;
-use storage::{Gaps, ReadResult, StorageError, Verified};
+use storage::{ReadResult, StorageError, Verified};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadError};
@@ -126,7 +126,13 @@ impl Partition {
         at_least_one: bool,
         isolation: storage::Isolation,
     ) -> Result<ReadResult, StorageError> {
-        let read = || self.log.read(offset, max_bytes, at_least_one, isolation);
+        let read = || {
+            let read = self.log.read(offset, max_bytes, at_least_one, isolation);
+            if let Some(offset) = self.log.take_passed_gap() {
+                self.note_inherited_gap(offset);
+            }
+            read
+        };
         if self.is_damaged() && isolation != storage::Isolation::LogEnd {
             return tasks::block_in_place(|| self.intact_prefix(offset, read()?));
         }
@@ -137,16 +143,13 @@ impl Partition {
     /// Ends a read of a corrupt segment before the first corrupt batch. Other reads check only the headers.
     fn intact_prefix(&self, mut offset: Offset, mut read: ReadResult) -> Result<ReadResult, StorageError> {
         let Some(slice) = &mut read.slice else { return Ok(read) };
-        if self
-            .corrupt_segments()
-            .range(..read.next_offset)
-            .next_back()
-            .is_none_or(|(&base, _)| self.log.segment_range(base).is_none_or(|segment| segment.end <= offset))
-        {
-            return Ok(read);
-        }
+        let ends_after_offset = |base| self.log.segment_range(base).is_some_and(|segment| segment.end > offset);
+        let mut corrupt = self.corrupt_segments();
+        corrupt.retain(|&base, _| base < read.next_offset && ends_after_offset(base));
+        // A hole that other replicas have shown must not be skipped either.
+        let Some(gaps) = corrupt.into_values().max() else { return Ok(read) };
         let reason = loop {
-            match self.log.read_verified(offset..read.next_offset, slice.length as usize, Gaps::Allowed)? {
+            match self.log.read_verified(offset..read.next_offset, slice.length as usize, gaps)? {
                 Verified::Intact { records, next_offset } if records.is_empty() && next_offset < read.next_offset => {
                     offset = next_offset;
                 }

@@ -13,7 +13,7 @@ use crate::partition::{Partition, gaps};
 
 /// What the other replicas show about an inherited gap.
 pub(super) enum Finding {
-    /// One of them has every offset, and none was compacted there.
+    /// None was compacted there, and one has every offset or a corrupt batch at the start of the gap.
     Loss,
     /// No loss can be shown before this offset.
     Unproven(Offset),
@@ -31,7 +31,15 @@ impl Scrubber {
             }
         }
         for node in others {
-            if self.verify_on(node, partition, range.clone(), Gaps::Rejected).await.is_ok() {
+            let is_loss = match self.verify_on(node, partition, range.clone(), Gaps::Rejected).await {
+                Ok(()) => true,
+                Err(Unavailable::Corrupt) => {
+                    let first = self.read_on(node, partition, range.start..range.start + 1, Gaps::Allowed, false).await;
+                    first.err() == Some(Unavailable::Corrupt)
+                }
+                Err(Unavailable::Unsupported | Unavailable::Absent) => false,
+            };
+            if is_loss {
                 return Finding::Loss;
             }
         }

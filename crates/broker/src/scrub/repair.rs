@@ -1,6 +1,7 @@
 //! Repairs the corruption that the scan, a fetch or compaction has found.
 //!
-//! 1. The corrupt batches of a segment are copied from any replicas that have them. No role changes.
+//! 1. The corrupt batches of a segment are copied from any replicas that have them, or restored if only a
+//!    header field outside the CRC is corrupt. No role changes.
 //! 2. If that is not possible, the replica is fetched again (`moves/report.rs`), but only after another member of the
 //!    ISR has verified its whole log, and no possible source lacks a record that this replica has.
 //! 3. Otherwise the log stays as it is, and the repair is retried.
@@ -60,10 +61,11 @@ async fn recheck_known(scrubber: &Scrubber) {
     }
 }
 
-/// Checks the gaps that followers have just taken without a known cause.
+/// Checks the gaps without a known cause that fetches have just passed.
 async fn check_inherited_gaps(scrubber: &Scrubber) {
     for partition in scrubber.logs.partitions.all() {
         if let Some(offset) = partition.take_inherited_gap()
+            && !scrubber.other_replicas(&partition).is_empty()
             && let Some(mut gaps) = scrubber.gap_limits(&partition).await
         {
             scan::check(scrubber, &partition, offset..partition.log_end(), &mut gaps).await;
@@ -84,10 +86,6 @@ async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
 async fn repair(scrubber: &Scrubber, partition: &Partition) {
     let mut unrepaired = None;
     for (base, found_with) in partition.corrupt_segments() {
-        // Only a closed segment can be patched.
-        if base == partition.log().closed_end() && !scrubber.other_replicas(partition).is_empty() {
-            scrubber.with_log(partition, Log::roll).await;
-        }
         let segment = partition.log().segment_range(base);
         let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.local_start()) else {
             partition.forget_corruption(base);
@@ -116,9 +114,6 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
 
 /// Returns whether the segment was repaired, or `None` if the local log cannot be changed now.
 async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset>, gaps: Gaps) -> Option<bool> {
-    if segment.start >= partition.log().closed_end() {
-        return Some(false);
-    }
     let (mut patches, mut offset, mut max_bytes) = (Patches::new(), segment.start, MAX_PATCH_BYTES);
     while offset < segment.end {
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
@@ -131,14 +126,21 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
                     return Some(false);
                 }
                 let range = offset.max(partition.local_start())..next_offset;
-                let Some(records) = fetch(scrubber, partition, range, gaps, max_bytes).await else {
-                    return Some(false);
-                };
+                let mut records = fetch(scrubber, partition, range, gaps, max_bytes).await;
+                if records.is_none() {
+                    let restore = move |log: &Log| log.restore_header(offset..next_offset, max_bytes);
+                    records = scrubber.with_log(partition, restore).await?;
+                }
+                let Some(records) = records else { return Some(false) };
                 max_bytes -= records.len();
                 patches.insert(offset, records);
                 next_offset
             }
         };
+    }
+    // Only a closed segment can be rewritten.
+    if segment.start >= partition.log().closed_end() {
+        scrubber.with_log(partition, Log::roll).await?;
     }
     match scrubber.with_log(partition, move |log| Ok(log.repair(segment.start, &patches, gaps))).await? {
         Ok(removal) => {

@@ -121,6 +121,8 @@ fn consumer_gets_no_wrong_offset_from_a_segment_that_is_known_to_be_corrupt() {
     for (batch, bit) in [(0, 18), (2, 59), (5, 18)] {
         let (mut world, bits) = filled(&busy_shape(), &[A]);
         flip(&world, A, 1, batch * bits + bit);
+        // With a valid CRC, the broker would restore the header.
+        flip(&world, A, 1, (batch + 1) * bits - 1);
         world.wait_for("the scan finds nothing", WAIT_MS, |world| is_corrupt(world, A));
         let mut client = world.client("consumer");
         let offsets = world.complete(async move {

@@ -71,7 +71,8 @@ impl Nodes {
                 let directory = self.directory(node, 0);
                 eventually("a segment is closed", async || damage::segments(&disk, &directory).len() > 1).await;
                 self.processes[node].stop();
-                apply(Damage::FlipBit, directory.clone());
+                let kinds = [Damage::FlipBit, Damage::FlipHeaderBit];
+                apply(kinds[random.next_u64() as usize % 2], directory.clone());
                 self.start_node(node).await;
                 eventually("the replica is repaired", async || {
                     let intact = batches_in(&self.directory((node + 1) % NODES, 0));

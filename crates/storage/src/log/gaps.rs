@@ -4,6 +4,7 @@
 //! no fsync but that of the directory. Apache Kafka and earlier versions do not maintain the limits, and the suffix
 //! makes them remove the file. A log without it may have gaps up to the end that it had when it was loaded.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
@@ -64,14 +65,18 @@ pub(super) struct GapMarker {
     known: AtomicI64,
     /// The loaded log's end offset until then.
     inherited: AtomicI64,
+    /// The start of an inherited gap that a read has passed, or -1.
+    passed: AtomicI64,
 }
 
 impl GapMarker {
     /// `loaded_end` is `None` for a log without segments, which has no gaps and may have no directory.
     pub(super) fn new(loaded_end: Option<Offset>) -> GapMarker {
-        match loaded_end {
-            Some(end) => GapMarker { files: Mutex::new(None), known: (-1).into(), inherited: end.into() },
-            None => GapMarker { files: Mutex::new(Some(Vec::new())), known: 0.into(), inherited: 0.into() },
+        GapMarker {
+            files: Mutex::new(loaded_end.is_none().then(Vec::new)),
+            known: AtomicI64::new(if loaded_end.is_some() { -1 } else { 0 }),
+            inherited: AtomicI64::new(loaded_end.unwrap_or(0)),
+            passed: AtomicI64::new(-1),
         }
     }
 
@@ -103,6 +108,22 @@ impl Log {
     /// May the offsets just before this one be absent?
     pub(super) fn allows_gap_before(&self, offset: Offset) -> Result<bool, StorageError> {
         Ok(offset <= self.recorded_gap_limits()?.end().max(self.log_start_offset()))
+    }
+
+    /// The same for a read, which also notes a gap without a known cause.
+    pub(super) fn passes_gap(&self, gap: Range<Offset>) -> Result<bool, StorageError> {
+        let is_allowed = self.allows_gap_before(gap.end)?;
+        if is_allowed && gap.end > self.gap_limits()?.known {
+            self.gaps.passed.store(gap.start, Ordering::Relaxed);
+        }
+        Ok(is_allowed)
+    }
+
+    /// The start of an inherited gap that a read has passed since the last call.
+    #[inline]
+    pub fn take_passed_gap(&self) -> Option<Offset> {
+        let passed = &self.gaps.passed;
+        (passed.load(Ordering::Relaxed) >= 0).then(|| passed.swap(-1, Ordering::Relaxed)).filter(|it| *it >= 0)
     }
 
     fn recorded_gap_limits(&self) -> Result<GapLimits, StorageError> {

@@ -4,6 +4,7 @@
 //! them. Each header must continue the one before it, and lead to the one after it. If one does not, a verified read
 //! decides which batches are intact.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -66,14 +67,14 @@ impl EpochCheck {
 }
 
 impl Log {
-    /// Does the span have the log's batches from the start of `offsets` on, and none beyond their end? False means
+    /// Checks that the span has the log's batches from the start of `offsets` on, and none beyond their end. `None` means
     /// that only [`Log::verified_span`] can tell.
-    pub(super) fn has_sound_headers(
+    pub(super) fn checked_span(
         &self,
         state: &LogState,
         span: Span,
         offsets: Range<Offset>,
-    ) -> Result<bool, StorageError> {
+    ) -> Result<Option<Span>, StorageError> {
         let (segment, size) = (&state.segments[span.index], state.size_of(span.index));
         let segment_end = state.segments.get(span.index + 1).map_or(state.end.offset, |next| next.base_offset);
         let (file, span_end) = (segment.file_to_send()?, span.position + u64::from(span.length));
@@ -85,33 +86,40 @@ impl Log {
             let (position, header) = match headers.next().map_err(|error| segment.failed("read", error))? {
                 Step::Batch(position, header) => (position, Some(header)),
                 Step::End => (size, None),
-                Step::Broken(..) => return Ok(false),
+                Step::Broken(..) => return Ok(None),
             };
             let (base, is_first) = (header.map_or(segment_end, |it| it.base_offset()), position == span.position);
-            let continues = base == expected
-                || ((base < expected || self.allows_gap_before(base)?)
-                    && if is_first { state.is_in_order_up_to(span, expected)? } else { base > expected });
+            let continues = match base.cmp(&expected) {
+                Ordering::Equal => true,
+                // A read can start inside a batch.
+                Ordering::Less => is_first && state.is_in_order_up_to(span, expected)?,
+                Ordering::Greater if header.is_some_and(|it| it.is_legacy()) => false,
+                Ordering::Greater => {
+                    self.passes_gap(expected..base)? && (!is_first || state.is_in_order_up_to(span, expected)?)
+                }
+            };
             if !continues || epochs.follows_misfit(self, header.as_ref())? {
-                return Ok(false);
+                return Ok(None);
             }
             // The header after the span confirms the offsets and the length of its last batch.
             if position >= span_end {
-                let has_next_offset = (expected..=base).contains(&span.next_offset) && span.next_offset <= offsets.end;
-                let is_sound = position == span_end && has_next_offset;
+                // The base offset of the next batch is not confirmed yet, so the next read must not skip to it.
+                let next_offset = if header.is_some() { expected } else { base.min(offsets.end) };
+                let is_sound = position == span_end && expected <= offsets.end;
                 if let Some(version) = version.filter(|_| is_sound) {
                     segment.checked.add(version, span.position..span_end);
                 }
-                return Ok(is_sound);
+                return Ok(is_sound.then_some(Span { next_offset, ..span }));
             }
             // One flipped bit in the magic byte makes a batch look like a message of format 0.
             let Some(header) = header.filter(|it| !it.is_legacy() && it.next_offset() > expected) else {
-                return Ok(false);
+                return Ok(None);
             };
             expected = header.next_offset();
             if is_first && span.length as usize > MAX_READ_BYTES.max(header.size() * FEW_BATCHES) {
                 version = FileVersion::of(&file, &self.clock);
                 if version.is_some_and(|version| segment.checked.covers(version, &(position..span_end))) {
-                    return Ok(span.next_offset <= offsets.end);
+                    return Ok((span.next_offset <= offsets.end).then_some(span));
                 }
                 prefetch(FileSlice { file: file.clone(), position, length: span.length, bytes: None });
             }
@@ -139,6 +147,8 @@ impl Log {
             };
             let records = match read.verified {
                 Verified::Corrupt { reason, .. } => {
+                    // The error names the position itself.
+                    let reason = reason.trim_start_matches(&format!("at byte {}: ", read.position)).to_owned();
                     return Err(read.state.segments[read.index].damaged(read.position, reason));
                 }
                 Verified::Intact { records, next_offset } if records.is_empty() => {
@@ -171,7 +181,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let span = Span { index, position, length: header.size() as u32, next_offset: header.next_offset() };
         let offsets = header.base_offset()..state.end.offset;
-        if self.has_sound_headers(state, span, offsets.clone())? {
+        if state.is_in_order_up_to(span, offsets.start)? && self.checked_span(state, span, offsets.clone())?.is_some() {
             return Ok(());
         }
         let segment = &state.segments[index];

@@ -165,7 +165,11 @@ impl Log {
         let span = match state.search(from, limit, max_bytes, min_one_batch) {
             Ok(Some(span)) if span.length == 0 && !min_one_batch => return Ok(result),
             Ok(Some(span)) if span.length > 0 && span.next_offset > from => {
-                (!checks_headers || self.has_sound_headers(&state, span, from..limit.offset)?).then_some(span)
+                if checks_headers {
+                    self.checked_span(&state, span, from..limit.offset)?
+                } else {
+                    Some(span)
+                }
             }
             // A corrupt header can mislead the search.
             Ok(_) | Err(StorageError::Damaged { .. }) => None,

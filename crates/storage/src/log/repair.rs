@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use batch::{BatchView, Batches};
+use batch::{BatchView, Batches, HEADER_LENGTH, LOG_OVERHEAD};
 use types::{Offset, canary};
 
-use super::verify::{Gaps, Verified, has_other_epoch};
+use super::verify::{Gaps, MAGIC_AT, Verified, has_other_epoch};
 use super::{Log, Removal};
 use crate::error::StorageError;
 use crate::segment::{CleanedSegment, Segment};
@@ -29,6 +29,28 @@ impl Log {
             let is_own = |batch: BatchView<'_>| batch.crc_is_valid() && !has_other_epoch(epochs, &batch);
             Batches::stored(records).all(|batch| batch.is_ok_and(is_own))
         })
+    }
+
+    /// The patch for a corrupt range that needs no other replica: one batch with a valid CRC that fills the range exactly.
+    /// Its neighbours and the log's epochs give the header fields that the CRC does not cover.
+    pub fn restore_header(&self, range: Range<Offset>, max_bytes: usize) -> Result<Option<Vec<u8>>, StorageError> {
+        let read = self.verify(range.clone(), 1, Gaps::Allowed)?;
+        let length = read.end_position.saturating_sub(read.position) as usize;
+        if !matches!(read.verified, Verified::Corrupt { .. }) || !(HEADER_LENGTH..=max_bytes).contains(&length) {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; length];
+        if read.state.segments[read.index].file()?.read_exact_at(&mut bytes, read.position).is_err() {
+            return Ok(None);
+        }
+        batch::set_base_offset(&mut bytes, range.start);
+        bytes[size_of::<Offset>()..LOG_OVERHEAD].copy_from_slice(&((length - LOG_OVERHEAD) as u32).to_be_bytes());
+        bytes[MAGIC_AT] = batch::MAGIC as u8;
+        if let Some(epoch) = self.epoch_of(range.end - 1)? {
+            batch::set_leader_epoch(&mut bytes, epoch);
+        }
+        let is_intact = BatchView::parse(&bytes).is_ok_and(|it| it.crc_is_valid() && it.next_offset() == range.end);
+        Ok(is_intact.then_some(bytes))
     }
 
     /// Repairs the closed segment with this base offset. `None` means that the log is busy or has changed, and

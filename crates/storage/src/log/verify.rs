@@ -21,7 +21,7 @@ use crate::segment::{Segment, Window};
 /// Bytes that are read at once.
 const CHUNK: usize = 256 * 1024;
 /// The position of the magic byte in a batch.
-const MAGIC_AT: usize = 16;
+pub(super) const MAGIC_AT: usize = 16;
 
 /// How a read treats offsets without a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +59,8 @@ pub(super) struct Located {
     pub(super) index: usize,
     /// The position of the first batch, or of the corruption.
     pub(super) position: u64,
+    /// The position after them.
+    pub(super) end_position: u64,
 }
 
 impl Log {
@@ -119,7 +121,7 @@ impl Log {
         if self.truncations.load(Ordering::Acquire) != truncations {
             return Err(out_of_range);
         }
-        Ok(Located { verified, state, index, position: walk.start })
+        Ok(Located { verified, state, index, position: walk.start, end_position: walk.position })
     }
 }
 
@@ -194,7 +196,11 @@ impl Walk {
                 }
                 // Inside a segment, it is the base offset of the batch after the gap that is wrong.
                 let end = header.filter(|_| fault.is_none()).map_or(base, |header| header.next_offset());
-                let reason = fault.unwrap_or_else(|| format!("offsets {offset} to {} are missing", base - 1));
+                let reason = fault.unwrap_or_else(|| {
+                    let remedy =
+                        "if no replica has them, delete vltava-gaps-* in the partition's directory and restart";
+                    format!("offsets {offset} to {} are missing; {remedy}", base - 1)
+                });
                 return Ok(Verified::Corrupt { reason, next_offset: end.min(range.end) });
             }
             let Some(header) = header.filter(|_| base < range.end) else {

@@ -36,11 +36,12 @@ impl FileVersion {
 pub(crate) struct Checked(Mutex<Option<Box<(FileVersion, Range<u64>)>>>);
 
 impl Checked {
+    /// Were these batches checked, and also the one after them?
     pub(crate) fn covers(&self, now: FileVersion, wanted: &Range<u64>) -> bool {
         let checked = self.0.lock();
         checked
             .as_deref()
-            .is_some_and(|(then, range)| then.holds_at(now) && range.start <= wanted.start && wanted.end <= range.end)
+            .is_some_and(|(then, range)| then.holds_at(now) && range.start <= wanted.start && wanted.end < range.end)
     }
 
     pub(crate) fn add(&self, now: FileVersion, new: Range<u64>) {
@@ -64,13 +65,13 @@ mod tests {
         let checked = Checked::default();
         checked.add(version(1, 0), 10..20);
         checked.add(version(1, 9), 20..30);
-        assert!(checked.covers(version(1, 9), &(15..30)));
+        assert!(checked.covers(version(1, 9), &(15..29)));
         for (now, range) in
-            [(version(1, 9), 5..30), (version(1, 9), 15..31), (version(2, 9), 15..30), (version(1, 10), 20..30)]
+            [(version(1, 9), 5..29), (version(1, 9), 15..30), (version(2, 9), 15..29), (version(1, 10), 20..29)]
         {
             assert!(!checked.covers(now, &range));
         }
         checked.add(version(1, 9), 40..50);
-        assert!(!checked.covers(version(1, 9), &(20..50)));
+        assert!(!checked.covers(version(1, 9), &(20..49)));
     }
 }

@@ -62,14 +62,18 @@ fn make_hole(world: &mut World, broker: NodeId, size: usize) {
 
 #[test]
 fn flipped_header_bit_on_a_running_leader_reaches_no_consumer_and_is_repaired_in_place() {
-    let (mut world, _) = filled(&without_scan(), &[A, B]);
+    [&[A][..], &[A, B]].into_iter().for_each(flip_header_bits);
+}
+
+fn flip_header_bits(replicas: &[NodeId]) {
+    let (mut world, _) = filled(&without_scan(), replicas);
     // A restart empties the tail cache, from which the last batches would be sent.
     [B, A].into_iter().for_each(|broker| world.stop(broker));
     [A, B].into_iter().for_each(|broker| world.restart(broker));
     world.settle();
     let (intact, registration) = (bytes(&world, A), world.registration());
     let (leader, all) = (registration.leader, Vec::from_iter(0..24));
-    for seed in types::test_size::seeds(0..20) {
+    for seed in types::test_size::seeds(0..10) {
         let disk = world.machine(leader).simulated.disk();
         let done = Damage::FlipHeaderBit.apply(&disk, &Path::new(LOG_DIR).join("t-0"), &Random::seeded(seed)).unwrap();
         assert!(all.starts_with(&consume(&mut world)), "{done}");
@@ -112,14 +116,31 @@ fn follower_takes_no_gap_that_its_leader_cannot_have() {
 
 #[test]
 fn hole_from_an_earlier_version_is_filled_from_the_only_whole_replica() {
-    for whole in [A, C] {
+    for (whole, is_flipped) in [(A, true), (C, false)] {
         let (mut world, bits) = filled(&busy_shape(), &[A, B, C]);
         let intact = bytes(&world, A);
         [C, B, A].into_iter().for_each(|broker| world.stop(broker));
         [A, B, C].into_iter().filter(|it| *it != whole).for_each(|broker| make_hole(&mut world, broker, bits / 8));
+        if is_flipped {
+            world.invariants.corrupt_brokers().insert(whole);
+            flip(&world, whole, 3, bits + 61);
+        }
         [A, B, C].into_iter().for_each(|broker| world.restart(broker));
         world.wait_for("a hole stays", WAIT_MS, |world| [A, B, C].iter().all(|it| bytes(world, *it) == intact));
     }
+}
+
+#[test]
+fn fetch_that_passes_an_inherited_hole_starts_its_repair() {
+    let (mut world, bits) = filled(&without_scan(), &[A, B]);
+    let intact = bytes(&world, A);
+    [B, A].into_iter().for_each(|broker| world.stop(broker));
+    make_hole(&mut world, A, bits / 8);
+    [A, B].into_iter().for_each(|broker| world.restart(broker));
+    // It can copy the hole before the leader has been repaired.
+    world.invariants.corrupt_brokers().insert(C);
+    world.reassign(&[A, B, C]);
+    world.wait_for("a hole stays", WAIT_MS, |world| [A, B, C].iter().all(|it| bytes(world, *it) == intact));
 }
 
 #[test]

@@ -390,10 +390,12 @@ fn share_dead_letter_waits_while_its_record_has_a_corrupt_offset() {
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
     assert_eq!(member.fetch(world, &[]), "0-5#1");
-    flip(world, A, 0, 3 * bits + 7 * 8);
+    // With a valid CRC, the broker would restore the offset at once.
+    let flipped = [3 * bits + 7 * 8, 4 * bits - 1];
+    flipped.into_iter().for_each(|bit| flip(world, A, 0, bit));
     assert_eq!(member.fetch_with(world, &[(3, Reject)], |it| it.max_records = 0), "");
     assert_eq!(world.dead_letters(&[]), [""; 0]);
-    flip(world, A, 0, 3 * bits + 7 * 8);
+    flipped.into_iter().for_each(|bit| flip(world, A, 0, bit));
     assert_eq!(world.dead_letters(&["offset", "value"]), ["3 13"]);
 }
 

@@ -130,6 +130,11 @@ impl Node {
         self.backup().into_iter().filter_map(segment).collect()
     }
 
+    /// What Kafka does when it opens the log, and an operator who accepts its gaps.
+    fn accept_gaps(&self) {
+        self.remove(crate::log::is_gap_marker);
+    }
+
     /// Makes the directory look as if Kafka had stopped in it.
     fn forget_summary(&self) {
         self.disk.remove_file(&self.root.join(names::LOGS)).unwrap();
@@ -264,6 +269,8 @@ fn log_ends_where_a_restored_copy_ends() {
 fn copy_of_the_same_size_is_detected() {
     let mut node = Node::stopped_with(3);
     node.edit(&node.file(0, names::LOG), |content| *content = [batches(0..2), batches(8..9)].concat());
+    assert_eq!(node.start().failed.len(), 1, "the log has recorded no gap");
+    node.accept_gaps();
     node.start();
     assert_eq!(node.range(), (0, 9));
 }
@@ -280,8 +287,7 @@ fn file_modified_in_place_is_detected_on_a_real_disk() {
     while stamps() == before {
         file.write_all_at(&[IoSlice::new(&batch_at(8))], batches(0..2).len() as u64).unwrap();
     }
-    node.start();
-    assert_eq!(node.range(), (0, 9));
+    assert_eq!(node.start().failed.len(), 1, "the log has recorded no gap");
 }
 
 #[test]
@@ -415,7 +421,10 @@ fn apply(node: &Node, change: &Change, backups: &[Backup]) {
     let last = node.file(segments[segments.len() - 1].0, names::LOG);
     match *change {
         Change::Restore(index) => node.restore(index.get(backups)),
-        Change::RemoveSegment(index) if segments.len() > 1 => node.remove_segment(index.get(&segments).0),
+        Change::RemoveSegment(index) if segments.len() > 1 => {
+            node.remove_segment(index.get(&segments).0);
+            node.accept_gaps();
+        }
         Change::RemoveSegment(_) => {}
         Change::RemoveAll(suffix) => node.remove(|name| name.ends_with(suffix)),
         Change::PadAll(suffix) => {

@@ -31,7 +31,7 @@ impl Recovery<'_> {
         let overlaps = |next: Header| (expected + 1..header.next_offset()).contains(&next.base_offset());
         let is_corrupt =
             !self.allows_gap_before(base) || self.header_after(segment, position, header)?.is_some_and(overlaps);
-        Ok(is_corrupt.then(|| format!("base offset {base} does not follow offset {}", expected - 1)))
+        Ok(is_corrupt.then(|| format!("offsets {expected} to {} are missing, or the base offset is corrupt", base - 1)))
     }
 
     /// Corrects one flipped bit in the base offset of a batch with a valid CRC, and returns true if it did. Where a log

@@ -76,7 +76,8 @@ fn old_segments_are_deleted_and_the_rest_stays() {
     assert_eq!(removal.delay(), Duration::from_secs(60));
     assert_eq!((log.log_start_offset(), log.segment_count()), (3, 7));
     assert_eq!(read_all(log, 3, Isolation::LogEnd), (3..10).collect::<Vec<_>>());
-    let waiting = |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".deleted")).count();
+    let waiting =
+        |bench: &Bench| bench.names().iter().filter(|name| name.ends_with(".deleted") && !is_gap_marker(name)).count();
     assert!(waiting(&bench) >= 3);
     removal.run().unwrap();
     assert_eq!(waiting(&bench), 0);

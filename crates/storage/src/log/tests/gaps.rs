@@ -77,6 +77,8 @@ fn no_read_returns_or_skips_a_batch_with_a_flipped_header_bit() {
             assert!(rest == (intact[(batch + 1) * size..].to_vec(), false), "{case}");
             let found = log.offset_for_timestamp(1000 + batch as i64, u64::MAX).ok().flatten();
             assert!(bit >= 64 || found.is_none_or(|it| it.offset == batch as Offset * 2), "{case}");
+            let restored = log.restore_header(batch as Offset * 2..batch as Offset * 2 + 2, size).unwrap();
+            assert!(restored.as_deref() == Some(&intact[batch * size..][..size]), "{case}");
             flip(&bench, size, batch, bit);
         }
     }
@@ -155,7 +157,7 @@ fn log_without_a_valid_marker_may_have_gaps_up_to_its_end() {
 #[test]
 fn gaps_of_compaction_stay_valid_under_another_policy() {
     let mut bench = Bench::new(LogOptions { segment_bytes: 200, ..LogOptions::default() });
-    (0..7).for_each(|offset| drop(bench.log().append_as_follower(&batch_at(offset), 5).unwrap()));
+    (0..7).for_each(|offset| _ = bench.log().append_as_follower(&batch_at(offset), 5).unwrap());
     bench.log().advance_high_watermark(Offset::MAX);
     bench.log().update_options(Arc::new(LogOptions { compact: true, ..LogOptions::default() }));
     let cleanable = bench.log().cleanable(None, 2000).unwrap().unwrap();

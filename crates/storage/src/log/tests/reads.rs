@@ -149,8 +149,8 @@ fn damaged_offsets_never_lead_a_reader_back() {
     file.write_all_at(&[IoSlice::new(&(1i64 << 40).to_be_bytes())], 0).unwrap();
     bench.open();
     let read = bench.log().read(2, 2 * size, true, Isolation::LogEnd).unwrap();
-    assert_eq!(read.next_offset, 4, "the second batch is whole");
-    let error = bench.log().read(4, 2 * size, true, Isolation::LogEnd).unwrap_err();
+    assert_eq!((read.slice.unwrap().position, read.next_offset), (size.into(), 6), "the other batches are whole");
+    let error = bench.log().read(0, 2 * size, true, Isolation::LogEnd).unwrap_err();
     assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
 }
 

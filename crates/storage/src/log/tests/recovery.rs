@@ -219,13 +219,13 @@ fn damage_below_the_recovery_point_is_reported_and_nothing_is_cut() {
 
 #[test]
 fn damage_that_shows_between_two_segments_is_reported_at_every_start() {
-    let mut bench = Bench::new(LogOptions { segment_bytes: 400, ..LogOptions::default() });
+    let mut bench = Bench::new(LogOptions { segment_bytes: 500, ..LogOptions::default() });
     for _ in 0..2 {
-        bench.append(1, 300);
+        bench.append(3, 100);
     }
     bench.checkpoint();
     // No checksum covers the base offset: the second segment's batch seems to repeat the first one's offset.
-    bench.tamper("00000000000000000001.log", |content| content[7] = 0);
+    bench.tamper("00000000000000000003.log", |content| content[7] = 0);
     for name in bench.names().iter().filter(|name| name.ends_with(".snapshot")) {
         bench.disk.remove_file(&bench.path(name)).unwrap();
     }
@@ -285,6 +285,7 @@ fn lost_or_damaged_files_beside_the_log_are_made_again() {
 #[test]
 fn interrupted_removals_and_compactions_are_finished_or_undone() {
     let mut bench = used();
+    bench.log().allow_gaps(GapLimits { known: 150, inherited: 0 }).unwrap();
     bench.stop();
     let first = bench.disk.read(&bench.path(ACTIVE)).unwrap();
     let put = |bench: &Bench, name: &str, content: &[u8]| bench.disk.write_durably(&bench.path(name), content).unwrap();
@@ -466,10 +467,11 @@ fn gap_that_a_loss_of_power_left_ends_the_log_and_one_of_a_compaction_does_not()
         match how {
             "synced" => {
                 bench.log().sync().unwrap();
+                bench.log().allow_gaps(GapLimits { known: 2, inherited: 0 }).unwrap();
             }
             // Whatever ends like that goes when Kafka opens a log; its compaction comes later.
             "opened by Kafka" => {
-                for name in bench.names().iter().filter(|name| is_mark(name)) {
+                for name in bench.names().iter().filter(|name| name.ends_with(".deleted")) {
                     bench.disk.remove_file(&bench.path(name)).unwrap();
                 }
             }
