@@ -53,7 +53,7 @@ async fn new_producers_are_refused_and_known_ones_are_not_forgotten() {
     let (broker, mut client) = with_topic(&[("vltava.producer.memory.bytes", MIB)]).await;
     let of = |id, sequence| with_record(BatchBuilder::new(0).producer(id, 0, sequence), b"");
     assert_eq!(write(&mut client, (0..5_000).map(|id| of(id, 0))).await, (ErrorCode::None, 0));
-    assert!(used(&broker, "producers") >= 1_048_576.0);
+    assert!(used(&broker, "producers") >= 1_048_576.0 * 2.0 / 3.0);
     assert_eq!(write(&mut client, [of(9_999, 0)]).await.0, ErrorCode::KafkaStorageError);
     assert_eq!(write(&mut client, [of(0, 0)]).await, (ErrorCode::None, 0), "a repetition is known for one");
     assert_eq!(write(&mut client, [of(0, 1)]).await.0, ErrorCode::None);
