@@ -157,8 +157,17 @@ pub(crate) fn retain(node: &Node) {
         // Whoever read an old segment has opened its file, and nobody else closes it.
         log.release_files();
     }
-    // Fetches report the new log start offsets.
-    starts.iter().filter(|(start, it)| it.log_start() != *start).for_each(|(_, it)| it.announce_log_start());
+    let moved: Vec<_> = starts.into_iter().filter(|(start, it)| it.log_start() != *start).map(|(_, it)| it).collect();
+    if moved.is_empty() {
+        return;
+    }
+    // A power failure can bring the segments back. The followers would then seem to have lost records.
+    for (directory, logs) in node.directories.grouped(&moved) {
+        if let Err(error) = directory.store_log_starts(&logs) {
+            tracing::debug!(directory = %directory.path().display(), %error, "cannot checkpoint the log start offsets");
+        }
+    }
+    moved.iter().for_each(|partition| partition.announce_log_start());
 }
 
 /// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs; says so where there are none.

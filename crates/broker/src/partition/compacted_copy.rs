@@ -40,13 +40,17 @@ impl Partition {
         Some(offsets.map(Offset::to_be_bytes).as_flattened().to_vec().into())
     }
 
-    /// Nothing is missing from the records that come next.
-    pub(super) fn cap_purged_offset(&self) -> Result<(), StorageError> {
-        let purged = self.log.purged_offset()?;
-        if purged == 0 || purged <= self.log_end() {
+    /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have compacted
+    /// less than the earlier ones.
+    pub(super) fn cap_purged_offset(&self, source: LeaderEpoch) -> Result<(), StorageError> {
+        if self.log.purged_offset()? == 0 {
             return Ok(());
         }
-        let capped = Purged::own(self.log_end());
+        let (own, end) = (self.log.purged()?, self.log_end());
+        if own.offset <= end && (own.cleaned <= end || own.copied_in == source) {
+            return Ok(());
+        }
+        let capped = Purged::own(own.offset.min(end));
         tasks::block_in_place(|| self.log.update_purged(|purged| *purged = capped))
     }
 
@@ -58,7 +62,7 @@ impl Partition {
         leader: Purged,
     ) -> Result<bool, StorageError> {
         if leader.offset == 0 || leader.offset <= self.log_end() || canary::planted("follower-ignores-purged-offset") {
-            return self.cap_purged_offset().map(|()| true);
+            return self.cap_purged_offset(leader.copied_in).map(|()| true);
         }
         let own = self.log.purged()?;
         if own.copied_in == leader.copied_in && own.offset >= leader.offset {
@@ -94,8 +98,8 @@ impl Partition {
                 self.note_truncation(directory);
                 return truncated.map(drop);
             }
-            let merged =
-                Purged { offset: own.offset.max(leader.offset), cleaned: cleaned.min(leader.cleaned), ..leader };
+            // The rest of the log comes from this leader, so a higher purged offset would overstate its compaction.
+            let merged = Purged { cleaned: cleaned.min(leader.cleaned), ..leader };
             return self.log.update_purged(|purged| *purged = merged);
         }
         if is_copy && self.log_end() < own.offset {

@@ -1,16 +1,17 @@
 //! A replica of a tiered topic: its settings, and the reads that go to the object store.
 
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use config::{RemoteOptions, TopicOptions};
 use parking_lot::Mutex;
 use runtime::FileSlice;
-use storage::{LogDirectory, ReadResult, StartState, Tiering};
+use storage::{Deletion, LogDirectory, ReadResult, StartState, Tiering};
 use tiering::{Chain, PartitionId, PartitionKey};
 use tokio::sync::Notify;
-use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset, TimestampMs};
 
 use super::lookups::Found;
 use super::{AppendError, Partition, ReadRequest};
@@ -61,6 +62,8 @@ pub(crate) struct Tier {
     pub(crate) chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
     /// A local offset whose remote segment is missing or corrupt.
     pub(crate) unreadable: Mutex<Option<Offset>>,
+    /// The local start after the last deletion by local retention.
+    pub(crate) expired_end: AtomicI64,
     /// The leader has returned OFFSET_MOVED_TO_TIERED_STORAGE.
     pub(crate) moved: Notify,
     /// Where this follower can continue: the leader epoch, the leader's log start offset, and the state.
@@ -127,6 +130,9 @@ impl Partition {
     pub(crate) fn set_tier_rules(&self, rules: TierRules) {
         let was_tiered = self.log.is_tiered();
         self.log.set_tiering(rules.tiering);
+        if was_tiered && !self.log.is_tiered() {
+            self.note_end_of_tiering();
+        }
         // The bucket has no log start offset while tiering is off, but may still have deleted records.
         if !was_tiered && self.log.is_tiered() && self.is_leader() {
             self.context.activity.uploads.log_start_moved.notify_one();
@@ -144,6 +150,15 @@ impl Partition {
         *self.tier().rules.lock() = rules;
         self.tier().changed.notify_one();
         self.announce_log_start();
+    }
+
+    /// The log now starts at its first segment, and the replicas' segments end at different offsets. If local retention
+    /// left that start, the leader deletes up to it too. A replica that skipped remote records is fetched again instead.
+    fn note_end_of_tiering(&self) {
+        let offset = self.log_start();
+        if offset > 0 && self.tier().expired_end.load(Ordering::Relaxed) == offset {
+            self.log.note_deletion(Deletion { offset, epoch: self.log.latest_epoch().unwrap_or(NO_EPOCH) });
+        }
     }
 
     /// Lets consumers and followers see a new log start offset.

@@ -147,7 +147,7 @@ impl Partition {
         }
         if self.log.options().compact
             && self.log_end() > 0
-            && let Err(error) = self.cap_purged_offset()
+            && let Err(error) = self.cap_purged_offset(NO_EPOCH)
         {
             tracing::error!(partition = %self, %error, "cannot update the purged offset");
         }

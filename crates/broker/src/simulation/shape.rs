@@ -60,6 +60,8 @@ pub(super) struct Shape {
     pub(super) has_dynamic_quorum: bool,
     /// `controller.quorum.auto.join.enable`. Voters then lose their disks instead of being changed by an administrator.
     pub(super) has_auto_join: bool,
+    /// The metadata version, if it is not the latest.
+    pub(super) release_version: Option<&'static str>,
     /// Of a thousand frames of clients so many lose their connection.
     pub(super) breaks: u64,
     /// Further settings of all nodes, and of the brokers.
@@ -83,6 +85,7 @@ impl Shape {
             min_in_sync: 1,
             has_dynamic_quorum: true,
             has_auto_join: false,
+            release_version: None,
             breaks: [0, 10, 40][(Random::seeded(seed ^ 0x3031d).next_u64() % 3) as usize],
             settings: Vec::new(),
             broker_settings: Vec::new(),
@@ -161,7 +164,8 @@ impl Shape {
         let voter = |id: NodeId, address| format!("{id}@{address}:{}", Uuid::from_bytes([id as u8; 16]));
         let lists_voters = self.has_dynamic_quorum && self.controllers.contains(&node);
         let initial_controllers = lists_voters.then(|| self.list_controllers(voter));
-        Format { cluster_id: CLUSTER.to_owned(), initial_controllers, ..Format::default() }
+        let release_version = self.release_version.map(str::to_owned);
+        Format { cluster_id: CLUSTER.to_owned(), initial_controllers, release_version, ..Format::default() }
     }
 
     /// How a disk is formatted that replaces a lost one.

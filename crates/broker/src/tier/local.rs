@@ -1,6 +1,7 @@
 //! Local retention. A replica deletes a segment only if its own catalog covers it and it finds the objects itself.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use storage::{Log, StorageError, Tiering};
 use tiering::Chain;
@@ -46,6 +47,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
+        partition.tier().expired_end.store(partition.local_start(), Ordering::Relaxed);
         directories.later(removal);
         Ok(true)
     };

@@ -57,7 +57,9 @@ pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
     let min_bytes = request.min_bytes.max(0) as usize;
     let (max_wait, is_full) = (tasks::millis(request.max_wait_ms).min(fetch::LONGEST_WAIT), request.session_epoch <= 0);
     session.download_bytes = download_offer(node, follower, &request);
-    session.matches_log_starts |= request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOG_START_TAG);
+    // A follower that starts later is replaced through its directory assignment. Without those it could never rejoin.
+    session.matches_log_starts |= request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOG_START_TAG)
+        && node.cluster.image().metadata_version().has_directories();
     drop(request);
 
     let (arrivals, began) = (context.session.arrivals(), tasks::now());

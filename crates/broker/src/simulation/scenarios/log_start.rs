@@ -80,6 +80,36 @@ fn replica_that_starts_later_is_fetched_again_before_it_joins_the_isr() {
 }
 
 #[test]
+fn replica_that_starts_later_rejoins_where_it_cannot_be_replaced() {
+    let shape = Shape { release_version: Some("3.6"), has_dynamic_quorum: false, ..shape(2) };
+    let mut world = with_records(&shape, &[A, B]);
+    step_clock(&world, B, 8);
+    expire_alone(&world, B);
+    world.stop(B);
+    world.restart(B);
+    world.wait_for("it does not return", WAIT_MS, |world| world.registration().isr.contains(&B));
+    world.write(A, "next");
+}
+
+#[test]
+fn power_cut_does_not_undo_the_retention_of_a_leader() {
+    for seed in types::test_size::seeds(1..5) {
+        let mut world = with_records(&Shape { seed, ..shape(2) }, &ALL);
+        step_clock(&world, A, 8);
+        world.machine(A).maintain();
+        world.run_for(100);
+        step_clock(&world, A, -8);
+        [1, A, B, C].into_iter().for_each(|node| world.lose_power(node));
+        [1, A].into_iter().for_each(|node| world.restart(node));
+        assert_eq!(starts(&world, &[A]), [9], "seed {seed}");
+        [B, C].into_iter().for_each(|node| world.restart(node));
+        world.settle();
+        assert_eq!(starts(&world, &ALL), [9; 3], "seed {seed}");
+        assert!(ALL.iter().all(|broker| strays(&world, *broker).is_empty()), "seed {seed}");
+    }
+}
+
+#[test]
 fn leader_deletes_expired_records_that_a_follower_no_longer_has() {
     let mut world = with_records(&shape(2), &ALL);
     ALL.into_iter().for_each(|broker| step_clock(&world, broker, 8));

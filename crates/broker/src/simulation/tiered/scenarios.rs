@@ -298,6 +298,21 @@ fn tiering_can_be_made_read_only_switched_off_and_switched_on_again() {
 }
 
 #[test]
+fn follower_with_a_later_local_start_keeps_its_log_when_tiering_is_switched_off() {
+    let mut world = start(&[A, B], TIERED);
+    // As if the leader's segments ended later.
+    world.replica(A).unwrap().tier().rules.lock().local_retention_ms = -1;
+    write_segments(&mut world, &["a", "b", "c"]);
+    world.wait_for("the segments stay", WAIT_MS, |world| world.replica(B).unwrap().local_start() == 2);
+    configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]);
+    world.run_for(1_000);
+    put(&mut world, "key", Some("d"));
+    world.run_for(10_000);
+    assert_eq!(crate::simulation::integrity::strays(&world, B), []);
+    assert_eq!([A, B].map(|broker| world.replica(broker).unwrap().log_start()), [2; 2]);
+}
+
+#[test]
 fn topic_that_is_deleted_without_its_leader_leaves_no_objects() {
     let mut world = tiered(&[A]);
     world.stop(A);
