@@ -84,7 +84,7 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     };
     (replica.current_leader() == (NO_NODE, leader_epoch)).then_some(ReportedLog {
         leader_epoch,
-        last_epoch: position.last_fetched_epoch,
+        last_epoch: replica.plausible_epoch(position.last_fetched_epoch, leader_epoch).ok()?,
         last_epoch_start,
         high_watermark: replica.high_watermark(),
         start_offset: position.log_start,

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use storage::{Gaps, StorageError};
-use types::{NodeId, Offset};
+use types::{LeaderEpoch, NodeId, Offset};
 
 use super::Partition;
 
@@ -87,6 +87,16 @@ impl Partition {
 
     pub(crate) fn is_replaceable(&self) -> bool {
         self.is_damaged() && self.integrity.lock().is_replaceable
+    }
+
+    /// The log's last epoch, for an election in `current`. No leader has written that epoch or a later one yet, but a
+    /// flipped bit in the last batch can give it to the log, which would then win against longer ones.
+    pub(crate) fn plausible_epoch(&self, last: LeaderEpoch, current: LeaderEpoch) -> Result<LeaderEpoch, StorageError> {
+        // Mirrored batches keep the epochs of their source.
+        if last < current || self.is_mirrored() {
+            return Ok(last);
+        }
+        Ok(self.log.epoch_starts()?.iter().map(|start| start.epoch).rfind(|epoch| *epoch < current).unwrap_or(last))
     }
 
     pub(crate) fn set_awaited(&self, awaited: Vec<Awaited>) {

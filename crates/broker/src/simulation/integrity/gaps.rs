@@ -94,6 +94,21 @@ fn new_replica_copies_no_hole_from_a_flipped_base_offset() {
 }
 
 #[test]
+fn flipped_epoch_in_the_last_batch_wins_no_election_and_does_not_stop_replication() {
+    let mut world = cluster(&without_scan(), &[A, B, C], &[]);
+    ["one", "two", "six"].into_iter().for_each(|value| world.write(A, value));
+    [A, B, C].into_iter().for_each(|broker| world.kill(broker));
+    let (intact, (path, _)) = (bytes(&world, A), segments(&world, B).remove(0));
+    let size = intact.len() / 3;
+    world.machine(B).simulated.disk().open(&path, Open::ReadWrite).unwrap().set_len(2 * size as u64).unwrap();
+    flip(&world, B, 0, (size + 15) * 8 + 7);
+    world.invariants.corrupt_brokers().insert(B);
+    [B, C, A].into_iter().for_each(|broker| world.restart(broker));
+    world.wait_for("the replica stays corrupt", WAIT_MS, |world| bytes(world, B) == intact);
+    assert_eq!(world.values(), ["one", "two", "six"]);
+}
+
+#[test]
 fn follower_takes_no_gap_that_its_leader_cannot_have() {
     let mut world = cluster(&without_scan(), &[A, B], &[]);
     world.write(A, "first");
