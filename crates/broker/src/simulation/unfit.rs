@@ -55,7 +55,7 @@ impl World {
             Unfit::HungDisk(blocked) => self.hang_disk(id, blocked, 2 * STEP_ASIDE_MS),
             Unfit::FullDisk => self.fill_disk(id, 2 * STEP_ASIDE_MS),
         }
-        self.run_for(STEP_ASIDE_MS);
+        self.run_until(STEP_ASIDE_MS, |world| world.waits_for(id, fault).is_none());
         if let Some(partition) = self.waits_for(id, fault).filter(|_| self.has_spare_voter()) {
             violated(format!("F1: {partition} takes no writes although only node {id} is unfit: {fault:?}"));
         }

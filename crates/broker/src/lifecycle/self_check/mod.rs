@@ -152,7 +152,7 @@ impl SelfCheck {
         if !symptoms.is_empty() {
             self.symptom.notify_one();
         }
-        let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_testing();
+        let is_alert = !symptoms.is_empty() || !self.in_question.is_empty() || self.store.is_waiting();
         match (is_alert, is_alone) {
             (true, _) => ALERT_INTERVAL,
             (false, true) => ALONE_INTERVAL,

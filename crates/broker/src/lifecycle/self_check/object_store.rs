@@ -88,11 +88,13 @@ impl StoreCheck {
             let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write()).await == Some(true));
         });
         self.test = Some(result);
-        self.unproven_for.get_or_insert_default();
+        // The late uploads are part of the evidence, unless they are only large.
+        self.unproven_for.get_or_insert(self.uploads_wait.min(LATE_AFTER / 2));
     }
 
-    pub(super) fn is_testing(&self) -> bool {
-        self.test.is_some()
+    /// Is a test or an upload outstanding?
+    pub(super) fn is_waiting(&self) -> bool {
+        self.test.is_some() || !self.uploads_wait.is_zero()
     }
 
     /// Has the last test succeeded, and was that after the store began to fail on another broker?
