@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, RegisterBroker};
-use metadata::image::{Broker, Partition};
+use metadata::image::Broker;
 use storage::{LogDirectory, Run};
 use types::NodeId;
 
@@ -121,9 +121,7 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
 fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -> bool {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut shared = partitions.filter(|it| it.replicas.contains(&node) && it.replicas.contains(&other));
-    // An election always waits for the only eligible replica, so such a partition must not hold up the rest.
-    let awaits_other = |it: &Partition| it.isr.iter().chain(&it.eligible_leader_replicas).eq([&other]);
-    shared.all(|it| if it.has_leader() { it.isr.contains(&node) } else { awaits_other(it) })
+    shared.all(|it| it.has_leader() && it.isr.contains(&node))
 }
 
 fn checkpoint(node: &Node) -> bool {

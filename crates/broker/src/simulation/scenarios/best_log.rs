@@ -226,6 +226,20 @@ fn long_dead_broker_is_not_awaited_when_one_that_stopped_earlier_returns() {
 }
 
 #[test]
+fn lagging_replica_is_not_elected_when_the_last_leader_registers_after_a_long_absence() {
+    let mut world = cluster(&shape(1), &[A, B], &[]);
+    world.write(A, "one");
+    world.stop(B);
+    ["two", "three"].into_iter().for_each(|value| world.write(A, value));
+    world.lose_power(A);
+    world.restart(B);
+    world.run_for(25_000);
+    world.restart(A);
+    world.settle();
+    assert_all_records(&mut world);
+}
+
+#[test]
 fn one_synced_log_waits_for_a_second_after_a_power_cut_and_further_restarts() {
     let mut world = with_records(&Shape { is_synced: true, ..shape(1) });
     kill_all(&mut world);
