@@ -27,7 +27,8 @@ fn corrupt(cluster: &TestCluster, broker: NodeId) {
     let path = cluster.data(broker).join("t-0/00000000000000000000.log");
     let file = cluster.disk(broker).open(&path, Open::ReadWrite).expect("the segment");
     let position = file.len().expect("a length") / 3 + MAGIC;
-    file.write_all_at(&[IoSlice::new(&[0x42])], position).expect("the segment is writable");
+    // The CRC too, or the broker would restore the magic byte.
+    file.write_all_at(&[IoSlice::new(&[0x42; 5])], position).expect("the segment is writable");
 }
 
 /// Makes the next start of a broker read all batches.
@@ -80,7 +81,7 @@ async fn corrupt_replica_is_not_elected_and_is_fetched_when_a_leader_appears() {
 }
 
 #[tokio::test]
-async fn leader_that_finds_corruption_is_replaced_only_if_the_isr_can_spare_it() {
+async fn last_replica_with_a_corrupt_batch_keeps_leading_and_is_repaired_when_another_returns() {
     let mut cluster = brokers(2).start().await;
     fill(&cluster, &[1, 2], &[]).await;
     cluster.stop(2).await;
@@ -92,7 +93,8 @@ async fn leader_that_finds_corruption_is_replaced_only_if_the_isr_can_spare_it()
     assert_eq!(state(&cluster, 1, "t").await.expect("the topic is known").leader, 1);
 
     cluster.start(&[2]).await;
-    wait_for_replacement(&cluster).await;
+    eventually("the segment is repaired", async || cluster.metric(1, "vltava_log_damaged") == Some(0.0)).await;
+    assert_eq!(state(&cluster, 1, "t").await.expect("the topic is known").leader, 1);
     assert_eq!(read(&cluster, "t", 3).await, VALUES);
 }
 
