@@ -1,4 +1,4 @@
-//! A node that cannot work steps aside: it reports its problems, and the controller moves what fitter replicas can take.
+//! A node that cannot work steps aside: it reports why, and the controller moves what fitter replicas can take.
 //!
 //! ```text
 //!  lifecycle/self_check ─▶ judge ─▶ own report ── link ──▶ the active controller's table ─▶ elections, ISR changes
@@ -6,8 +6,8 @@
 //!          └──── the other nodes' problems: test for the same ◀─────┘
 //! ```
 //!
-//! All of this runs on a thread of its own, and takes no lock that is held during disk I/O. BrokerHeartbeat cannot carry
-//! the report, because it needs the worker threads and the metadata thread, which a hung disk blocks.
+//! All of this runs on a thread of its own, and takes no lock that is held during disk I/O. BrokerHeartbeat cannot
+//! carry the report, because it needs the worker threads and the metadata thread, which a hung disk blocks.
 
 mod judge;
 mod link;

@@ -1,8 +1,8 @@
 //! Checks one directory for a disk that hangs or is full.
 //!
 //! A read or a write that does not return is a symptom. An fsync may take long on a disk that works, so a late one only
-//! starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an fsync, to find the hang
-//! of an idle node. While the block device completes requests at full speed, the disk is saturated and does not hang.
+//! starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an fsync, to find the
+//! hang of an idle node. A disk whose block device completes requests at full speed is saturated, and does not hang.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
