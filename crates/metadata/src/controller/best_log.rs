@@ -261,8 +261,10 @@ impl<'c> Comparison<'c> {
                     |other: &Known<'_>| covers(other) && other.covered.iter().any(|(id, _)| *id == it.id);
                 !it.is_eligible && !it.is_last_leader && self.known.iter().any(has_outlived)
             };
+            // A broker that registers in this change has just lost its eligibility, and is about to report.
+            let is_absent = broker.fenced && !self.candidates.never.contains(&Some(broker.id));
             // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
-            broker.fenced && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
+            is_absent && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
         };
         // A snapshot of a disk can pass for intact. Against an unreadable log, that takes a second replica.
         let trusted = self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful).count();
