@@ -115,7 +115,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
         "The limit on the total number of segments in all logs open for writing. At the limit, a log with four or \
          more segments rolls only at 512 MiB, regardless of its topic configuration."
     "vltava.log.scan.bytes.per.second" Long = Is("4194304"), AtLeast(0), Medium, ReadOnly, Yes;
-        "The rate at which a broker checks its closed segments for corruption in the background. 0 disables the scan."
+        "The rate at which a broker checks its logs for corruption in the background. 0 disables the scan."
     "vltava.log.scan.max.pause.ms" Long = Is("604800000"), AtLeast(100), Low, ReadOnly, Yes;
         "The longest pause between two passes of the background scan. Below this limit, the pause is 100 times the \
          duration of the last pass, and at least 30 seconds."
