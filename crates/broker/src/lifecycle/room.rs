@@ -12,6 +12,8 @@ use crate::tasks::{self, Group};
 
 /// How often a disk with enough room is looked at.
 const CALM: Duration = Duration::from_secs(1);
+/// The same in a cluster, where another broker can take over.
+const CALM_IN_CLUSTER: Duration = Duration::from_millis(500);
 /// How often one that is filling up is.
 const WATCHFUL: Duration = Duration::from_millis(100);
 
@@ -25,7 +27,11 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             return;
         }
         let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
-        let period = if least == Room::Enough { CALM } else { WATCHFUL };
+        let period = match least {
+            Room::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
+            Room::Enough => CALM,
+            _ => WATCHFUL,
+        };
         tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
     }
 }

@@ -26,9 +26,13 @@ pub(crate) fn note_low_priority() {
 pub enum Call {
     /// A read, a write or an open.
     Brief,
-    /// Its duration has no bound, as for the fsync or the removal of a large file.
+    /// Its duration has no bound, as for the removal of a large file, which can take seconds of CPU time.
     Lengthy,
+    /// The fsync of a file. It takes long only while the device works.
+    Fsync,
 }
+
+const KINDS: usize = 3;
 
 /// The calls in flight below one directory.
 #[derive(Debug)]
@@ -37,9 +41,9 @@ pub struct Calls {
     /// The kernel's statistics of the block device.
     statistics: Option<PathBuf>,
     /// By kind of call.
-    generations: [AtomicUsize; 2],
+    generations: [AtomicUsize; KINDS],
     /// By kind of call and generation.
-    counts: PerThread<[[AtomicUsize; 2]; 2]>,
+    counts: PerThread<[[AtomicUsize; 2]; KINDS]>,
 }
 
 /// What a block device has done since the machine started.

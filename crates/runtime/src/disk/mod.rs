@@ -387,7 +387,7 @@ impl File {
 
     /// Makes what was written durable, its length included.
     pub fn sync_data(&self) -> io::Result<()> {
-        let _call = self.enter(Call::Lengthy);
+        let _call = self.enter(Call::Fsync);
         match &self.0 {
             FileKind::Os(file) => file.sync_data(),
             FileKind::Memory(_) => Ok(()),

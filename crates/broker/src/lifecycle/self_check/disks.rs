@@ -1,8 +1,9 @@
 //! Checks one directory for a disk that hangs or is full.
 //!
-//! A read or a write that does not return is a symptom. An fsync may take long on a disk that works, so a late one only
-//! starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an fsync, to find the
-//! hang of an idle node. A disk whose block device completes requests at full speed is saturated, and does not hang.
+//! A read or a write that does not return is a symptom, unless the block device is saturated. An fsync may take long on
+//! a disk that works, so it is a symptom only while the device is known not to be saturated. A late fsync or other
+//! lengthy call also starts a probe, which writes and fsyncs one byte. In a cluster the probe also runs without an
+//! fsync, to find the hang of an idle node.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -38,13 +39,39 @@ pub(super) struct DiskCheck {
     since_probe: Duration,
     since_fsync: Duration,
     has_passed: bool,
-    /// How long the oldest brief call and the probe have been in flight.
-    waits: [Duration; 2],
+    waits: Waits,
     has_late_lengthy_call: bool,
+    full_for: Duration,
+}
+
+/// How long the oldest call of each kind has been late.
+#[derive(Default)]
+struct Waits {
+    brief: Duration,
+    probe: Duration,
+    fsync: Duration,
     /// How long the device has not been saturated while a call was late.
     unsaturated_for: Duration,
+    /// The device's statistics at the last check, if a call was late.
     device: Option<DeviceWork>,
-    full_for: Duration,
+}
+
+impl Waits {
+    /// Returns how long the disk has hung. `late` is in the order of the fields.
+    fn advance(&mut self, elapsed: Duration, late: [bool; 3], work: Option<DeviceWork>) -> Duration {
+        for (wait, is_late) in [&mut self.brief, &mut self.probe, &mut self.fsync].into_iter().zip(late) {
+            *wait = if is_late { *wait + elapsed } else { Duration::ZERO };
+        }
+        let before = std::mem::replace(&mut self.device, work);
+        let bounded = self.brief.max(self.probe);
+        let limit = match before.zip(work) {
+            Some((before, now)) if is_saturated(before, now, elapsed) => Duration::ZERO,
+            Some(_) => bounded.max(self.fsync),
+            None => bounded,
+        };
+        self.unsaturated_for = (self.unsaturated_for + elapsed).min(limit);
+        if bounded >= MAX_SATURATED_WAIT { bounded } else { self.unsaturated_for }
+    }
 }
 
 impl DiskCheck {
@@ -62,10 +89,8 @@ impl DiskCheck {
             since_probe: Duration::ZERO,
             since_fsync: TEST_INTERVAL,
             has_passed: false,
-            waits: [Duration::ZERO; 2],
+            waits: Waits::default(),
             has_late_lengthy_call: false,
-            unsaturated_for: Duration::ZERO,
-            device: None,
             full_for: Duration::ZERO,
         });
         checks.collect()
@@ -74,18 +99,16 @@ impl DiskCheck {
     /// `is_in_question` means that another node's disk hangs, so this one must show that it works.
     pub(super) fn check(&mut self, elapsed: Duration, is_alone: bool, is_in_question: bool) -> Vec<Symptom> {
         let has_late = |call| self.calls.as_ref().is_some_and(|it| it.has_late(call));
-        let (has_late_call, has_late_lengthy_call) = (has_late(Call::Brief), has_late(Call::Lengthy));
-        self.has_late_lengthy_call = has_late_lengthy_call;
+        let [has_late_call, has_late_other, has_late_fsync] = [Call::Brief, Call::Lengthy, Call::Fsync].map(has_late);
+        self.has_late_lengthy_call = has_late_other || has_late_fsync;
         if has_late_call {
             self.directory.expect_slow_writes();
         }
-        let has_late_probe = self.poll_probe();
-        for (wait, is_late) in self.waits.iter_mut().zip([has_late_call, has_late_probe]) {
-            *wait = if is_late { *wait + elapsed } else { Duration::ZERO };
-        }
+        let late = [has_late_call, self.poll_probe(), has_late_fsync];
+        let work = self.calls.as_ref().filter(|_| late.contains(&true)).and_then(|it| it.device_work());
+        let hangs_for = self.waits.advance(elapsed, late, work);
         self.has_passed &= is_in_question;
-        self.start_probe(elapsed, is_alone, is_in_question || has_late_lengthy_call);
-        let hangs_for = self.hangs_for(elapsed);
+        self.start_probe(elapsed, is_alone, is_in_question || self.has_late_lengthy_call);
         let is_full = self.has_replicas && self.is_online() && self.directory.room() >= Room::Scarce;
         self.full_for = if is_full { self.full_for + elapsed } else { Duration::ZERO };
         let ages = [(Cause::HungDisk, hangs_for), (Cause::FullDisk, self.full_for)];
@@ -125,23 +148,13 @@ impl DiskCheck {
         self.probe = Some((tasks::blocking(move || drop(probe(&disk, &path, fsyncs))), fsyncs));
     }
 
-    fn hangs_for(&mut self, elapsed: Duration) -> Duration {
-        let wait = self.waits[0].max(self.waits[1]);
-        let work = self.calls.as_ref().filter(|_| !wait.is_zero()).and_then(|it| it.device_work());
-        let before = std::mem::replace(&mut self.device, work);
-        let is_saturated = before.zip(work).is_some_and(|(before, now)| is_saturated(before, now, elapsed));
-        self.unsaturated_for = if is_saturated { Duration::ZERO } else { (self.unsaturated_for + elapsed).min(wait) };
-        if wait >= MAX_SATURATED_WAIT { wait } else { self.unsaturated_for }
-    }
-
     /// Does anything wait for this disk?
     pub(super) fn is_late(&self) -> bool {
-        let is_waiting = self.waits.iter().any(|it| !it.is_zero());
-        is_waiting || self.has_late_lengthy_call
+        !self.waits.brief.max(self.waits.probe).is_zero() || self.has_late_lengthy_call
     }
 
     pub(super) fn holds_up_metadata(&self) -> bool {
-        self.has_metadata && !self.unsaturated_for.is_zero()
+        self.has_metadata && !self.waits.unsaturated_for.is_zero()
     }
 
     /// Has an fsync completed since another node's disk began to hang?
@@ -189,5 +202,20 @@ mod tests {
         };
         assert!(after(4_096, 250) && after(1 << 20, 5));
         assert!(!after(0, 250) && !after(4_096, 5));
+    }
+
+    /// The seconds for which the disk has hung after these calls were late for 40 s.
+    fn hang_after(late: [bool; 3], bytes_per_second: Option<u64>) -> u64 {
+        let mut waits = Waits::default();
+        let work = |second: u64| bytes_per_second.map(|it| DeviceWork { bytes: it * second, busy: Duration::ZERO });
+        let ages: Vec<_> = (0..40).map(|second| waits.advance(Duration::from_secs(1), late, work(second))).collect();
+        ages[39].as_secs()
+    }
+
+    #[test]
+    fn late_fsync_hangs_only_on_a_device_that_is_known_to_be_idle() {
+        let devices = [Some(4_096), Some(100 << 20), None];
+        assert_eq!(devices.map(|it| hang_after([false, false, true], it)), [39, 0, 0]);
+        assert_eq!(devices.map(|it| hang_after([true, false, false], it)), [40, 40, 40]);
     }
 }

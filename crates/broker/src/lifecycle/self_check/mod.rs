@@ -127,7 +127,8 @@ impl SelfCheck {
             image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id && !it.fenced);
         for cause in Cause::ALL {
             if node.fitness.is_in_question(cause) {
-                self.in_question.entry(cause).and_modify(|age| *age += elapsed).or_default();
+                // The controller's response arrives right after a check, so the first interval counts too.
+                *self.in_question.entry(cause).or_default() += elapsed;
             } else {
                 self.in_question.remove(&cause);
             }
@@ -168,9 +169,10 @@ impl SelfCheck {
         let has_advanced = std::mem::replace(&mut self.published, published) != published;
         let is_stuck = self.has_served && published < node.fitness.committed_offset() && !is_working && !has_advanced;
         self.stuck_for = if is_stuck { self.stuck_for + elapsed } else { Duration::ZERO };
-        // A disk that hangs is reported as the cause, and one that is saturated gets more time.
-        let is_saturated = self.disks.iter().any(DiskCheck::is_late) && self.stuck_for < MAX_SATURATED_WAIT;
-        let is_stale = is_stuck && !disk_hangs && !is_saturated;
+        // A disk that hangs is reported as the cause. A saturated one gets more time, and so does a change that is being
+        // applied: it may create or delete thousands of logs.
+        let is_busy = node.cluster.applying_offset() > published || self.disks.iter().any(DiskCheck::is_late);
+        let is_stale = is_stuck && !disk_hangs && (!is_busy || self.stuck_for >= MAX_SATURATED_WAIT);
         self.stale_for = if is_stale { self.stale_for + elapsed } else { Duration::ZERO };
         is_stale.then_some(self.stale_for)
     }

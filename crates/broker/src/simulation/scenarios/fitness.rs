@@ -153,6 +153,32 @@ fn leader_with_a_full_disk_steps_aside_unless_the_others_are_nearly_full() {
 }
 
 #[test]
+fn full_disk_leaves_the_clients_time_to_retry_within_the_bound() {
+    for phase in [0, 250, 500, 750] {
+        let mut world = cluster(&separate(), &[A, B, C], &[]);
+        world.run_for(1_000 + phase);
+        world.leave_free(A, 30);
+        // A producer's backoff is up to a second.
+        world.run_for(STEP_ASIDE_MS - 2_000);
+        assert_ne!(world.registration().leader, A, "{phase}");
+    }
+}
+
+#[test]
+fn broker_that_applies_a_large_change_is_stale_only_much_later() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    let before = world.registration();
+    world.stall_publisher(A, 40_000);
+    world.change_metadata();
+    let cluster = world.machine(A).node().unwrap().cluster.clone();
+    cluster.begin_applying(cluster.published_offset() + 1, cluster.origin());
+    world.run_for(2 * STEP_ASIDE_MS);
+    assert_eq!((world.registration(), world.causes(A)), (before, vec![]));
+    world.run_for(26_000);
+    assert_eq!((world.registration().leader, world.causes(A)), (B, vec![Cause::StaleMetadata]));
+}
+
+#[test]
 fn leader_with_stale_metadata_steps_aside_unless_the_isr_needs_it() {
     for (replicas, leader) in [(&[A, B, C][..], B), (&[A, B], A)] {
         let mut world = cluster(&separate(), replicas, &[]);
