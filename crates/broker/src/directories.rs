@@ -29,8 +29,8 @@ pub(crate) struct Directories {
     damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs among `loaded` that lack a closed segment, with its base offset.
     incomplete: BTreeMap<TopicPartition, Offset>,
-    /// The last epoch and the end offset of those that were taken out of use.
-    incomplete_ends: Mutex<HashMap<TopicPartition, (LeaderEpoch, Offset)>>,
+    /// The ends of those that were taken out of use.
+    incomplete_ends: Mutex<HashMap<TopicPartition, IncompleteEnd>>,
     /// Logs that were found at the start and that nobody has asked for yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
     /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
@@ -41,6 +41,14 @@ pub(crate) struct Directories {
     are_claimed: AtomicBool,
     pub(crate) log_reports: LogReports,
     pub(crate) replaced: ReplacedLogs,
+}
+
+/// The end of a log that lacks a closed segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IncompleteEnd {
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) offset: Offset,
+    pub(crate) high_watermark: Offset,
 }
 
 /// Where the log of a replica should be.
@@ -255,8 +263,8 @@ impl Directories {
         self.incomplete.keys()
     }
 
-    /// The last epoch and the end offset of such a log, also after it was set aside.
-    pub(crate) fn incomplete_end(&self, topic: &str, partition: i32) -> Option<(LeaderEpoch, Offset)> {
+    /// The end of such a log, also after it was set aside.
+    pub(crate) fn incomplete_end(&self, topic: &str, partition: i32) -> Option<IncompleteEnd> {
         self.incomplete_ends.lock().get(&TopicPartition::new(topic, partition)).copied()
     }
 
@@ -274,9 +282,12 @@ impl Directories {
              delete vltava-missing-segments in the directory and vltava-gaps-* in the partition's, and restart"
         );
         directory.keep_offline(&log);
-        self.incomplete_ends
-            .lock()
-            .insert(name.clone(), (log.latest_epoch().unwrap_or(NO_EPOCH), log.log_end_offset()));
+        let end = IncompleteEnd {
+            last_epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
+            offset: log.log_end_offset(),
+            high_watermark: log.high_watermark(),
+        };
+        self.incomplete_ends.lock().insert(name.clone(), end);
         self.loaded.lock().remove(name);
         self.damaged.lock().insert(name.clone(), index);
         Ok(())
@@ -287,7 +298,11 @@ impl Directories {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
             if !place.is_new {
-                self.replaced.add(directory, name, self.incomplete_end(&name.topic, name.partition).map(|it| it.1))?;
+                self.replaced.add(
+                    directory,
+                    name,
+                    self.incomplete_end(&name.topic, name.partition).map(|it| it.offset),
+                )?;
             }
             let kept = directory.set_aside(name)?;
             if place.is_new {

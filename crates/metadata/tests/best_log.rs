@@ -129,3 +129,13 @@ fn a_partial_copy_takes_part_only_in_an_unclean_election() {
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
 }
+
+#[test]
+fn snapshots_do_not_outvote_an_unreadable_log_that_has_committed_more() {
+    for (high_watermark, leader) in [(8, 2), (17, -1)] {
+        let mut cluster = after_outage();
+        report(&mut cluster, 1, Completeness::Unreadable, [0, 0, high_watermark, 17], &[]);
+        (2..=3).for_each(|broker| report(&mut cluster, broker, Intact, [0, 0, 8, 8], &[]));
+        assert_eq!(cluster.partition("t", 0).leader, leader);
+    }
+}

@@ -5,8 +5,8 @@ use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
 use types::{LeaderEpoch, NO_EPOCH, NO_NODE};
 
-use crate::directories::is_electable;
 use crate::directories::leaderless::Key;
+use crate::directories::{IncompleteEnd, is_electable};
 use crate::node::Node;
 use crate::tasks;
 
@@ -53,10 +53,16 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         end_offset: 0,
         completeness,
     };
+    let incomplete = |IncompleteEnd { last_epoch, offset, high_watermark }| ReportedLog {
+        last_epoch,
+        end_offset: offset,
+        high_watermark,
+        ..without_log(Completeness::Unreadable)
+    };
     let directories = &node.directories;
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(number)) else {
-        if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number) {
-            return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+        if let Some(end) = directories.incomplete_end(&topic.name, number) {
+            return Some(incomplete(end));
         }
         let may_exist = directories.is_damaged(&topic.name, number)
             || directories.replaced.may_exceed(&topic.name, number, 0)
@@ -68,11 +74,11 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
     }
     let position = replica.position(leader_epoch);
     // The leader was lost before this replica had fetched any of its old log's records.
-    if let Some((last_epoch, end_offset)) = directories.incomplete_end(&topic.name, number)
+    if let Some(end) = directories.incomplete_end(&topic.name, number)
         && position.fetch_offset == 0
         && !is_electable(registration, node.id)
     {
-        return Some(ReportedLog { last_epoch, end_offset, ..without_log(Completeness::Unreadable) });
+        return Some(incomplete(end));
     }
     let is_partial = directories.replaced.may_exceed(&topic.name, number, position.fetch_offset);
     // A log with a hole must lose against a whole one that is as long.

@@ -175,6 +175,8 @@ pub(super) struct Comparison<'c> {
     unknown: Vec<&'c Broker>,
     /// An unfenced broker has not reported yet.
     is_report_due: bool,
+    /// The highest high watermark of the logs that cannot be read.
+    unreadable_committed: Offset,
     min_in_sync: usize,
 }
 
@@ -186,8 +188,14 @@ impl<'c> Comparison<'c> {
         min_in_sync: usize,
         election: Election,
     ) -> Comparison<'c> {
-        let mut comparison =
-            Comparison { candidates, known: Vec::new(), unknown: Vec::new(), is_report_due: false, min_in_sync };
+        let mut comparison = Comparison {
+            candidates,
+            known: Vec::new(),
+            unknown: Vec::new(),
+            is_report_due: false,
+            unreadable_committed: 0,
+            min_in_sync,
+        };
         let partition = candidates.partition;
         let is_unclean = matches!(election, Election::Unclean | Election::Forced);
         let mut unreadable = Vec::new();
@@ -218,7 +226,10 @@ impl<'c> Comparison<'c> {
                         lacks_directory,
                     });
                 }
-                Some((log, _)) if log.end_offset > 0 => unreadable.push((broker, (log.last_epoch, log.end_offset))),
+                Some((log, _)) if log.end_offset > 0 => {
+                    comparison.unreadable_committed = comparison.unreadable_committed.max(log.high_watermark);
+                    unreadable.push((broker, (log.last_epoch, log.end_offset)));
+                }
                 reported => {
                     comparison.is_report_due |= reported.is_none() && broker.is_active();
                     comparison.unknown.push(broker);
@@ -266,15 +277,26 @@ impl<'c> Comparison<'c> {
             // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
             is_absent && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
         };
-        // A snapshot of a disk can pass for intact. Against an unreadable log, that takes a second replica.
-        let trusted = self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful).count();
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
         // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
         let needs_second = |it: &Known<'_>| self.min_in_sync > 1 || it.has_rebooted;
         let is_alone = matches!(&self.known[..], [it] if needs_second(it)) && self.candidates.replicas.len() > 2;
-        let is_known =
-            self.known.iter().any(Known::has_committed_records) && (trusted > 1 || !has_unreadable) && !is_alone;
+        let is_known = self.known.iter().any(Known::has_committed_records)
+            && (!has_unreadable || self.is_confirmed())
+            && !is_alone;
         self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
+    }
+
+    /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's high
+    /// watermark, and a second one must be intact and no longer.
+    fn is_confirmed(&self) -> bool {
+        let trusted = || self.known.iter().filter(|it| it.log.completeness != Completeness::Doubtful);
+        let is_confirmed = |it: &Known<'_>| {
+            it.has_committed_records()
+                && it.log.end_offset >= self.unreadable_committed
+                && trusted().any(|other| other.id != it.id && other.position() <= it.position())
+        };
+        self.known.iter().any(is_confirmed)
     }
 
     /// Could electing `best` lose committed records although all replicas have reported?

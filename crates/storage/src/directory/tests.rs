@@ -352,3 +352,22 @@ fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
         assert_eq!(directory.strays().unwrap().into_iter().flat_map(read).collect::<Vec<_>>(), bytes[end..]);
     }
 }
+
+#[test]
+fn recovery_keeps_a_copy_of_the_segments_behind_a_removed_one() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let options = LogOptions { segment_bytes: 100, ..LogOptions::default() };
+    let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, options.into());
+    (0..3).for_each(|_| append(&log, 1));
+    drop((log, directory));
+    let last = disk.read(Path::new("/d/t-0/00000000000000000002.log")).unwrap();
+    disk.remove_file(Path::new("/d/t-0/00000000000000000001.log")).unwrap();
+
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.limit_copies(1 << 20);
+    assert_eq!(directory.load(&|_| Arc::default(), 1).unwrap().logs[0].log_end_offset(), 1);
+    let [copy] = &directory.strays().unwrap()[..] else { panic!("the last segment has no copy") };
+    assert_eq!(disk.read(&copy.path.join("00000000000000000002.log")).unwrap(), last);
+}

@@ -404,10 +404,8 @@ impl Recovery<'_> {
         tracing::warn!(%partition, segment = segment.base_offset, position, reason, log_end = self.end, "truncating an incomplete or corrupt batch at the end of the log");
         if *partition.topic != *CLUSTER_METADATA {
             self.home.health().run.note_torn_log();
-            // A segment that merely ends early was not flushed, and neither were the later ones.
-            if position < segment.size() {
-                self.keep_intact_batches(index, position)?;
-            }
+            // Also if the segment merely ends early: the next one may have been removed.
+            self.keep_intact_batches(index, position)?;
         }
         // The latest first: whenever this is interrupted, what is left is a log.
         for later in self.segments.drain(index + 1..).rev() {

@@ -46,6 +46,12 @@ impl Disaster {
             if let Some(gap) = before[index].difference(&unpowered[index]).next() {
                 after[index].retain(|record| record < gap);
             }
+            // Above the recovery point, damage looks the same. The start keeps what follows it in a reported copy.
+            let recovery_point = records::recovery_point(&self.world.machine(victim.id).simulated.disk(), topic);
+            let damaged = unpowered[index].difference(&after[index]).next().copied();
+            if let Some(gap) = damaged.filter(|it| it.0 >= recovery_point) {
+                after[index].retain(|record| *record < gap);
+            }
         }
         let (before, left) = (union(before), union(&after));
         let end = left.intersection(&written.acknowledged).last().map_or(0, |record| record.0 + 1);

@@ -53,6 +53,13 @@ pub(super) fn on_disk(disk: &Disk, topic: &str) -> Held {
     held
 }
 
+/// The offset in the checkpoint file, below which recovery truncates nothing.
+pub(super) fn recovery_point(disk: &Disk, topic: &str) -> Offset {
+    let content = disk.read(&Path::new(LOG_DIR).join("recovery-point-offset-checkpoint")).unwrap_or_default();
+    let prefix = format!("{topic} 0 ");
+    String::from_utf8_lossy(&content).lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).unwrap_or(0)
+}
+
 /// What was written to the only partition of a topic.
 #[derive(Default)]
 pub(super) struct Written {

@@ -23,7 +23,7 @@
 //! | P11 | without faults all replicas join the ISR and reach the leader's log end |
 //! | P12 | a leader that was replaced takes no write with `acks=1` for longer than its lease |
 //! | P13 | a leader acknowledges nothing on its own 250 ms after it was cut off or replaced, or after a pause in which it was replaced |
-//! | P13 | without faults all members of the ISR have the same log start offset and the same records |
+//! | P14 | without faults all members of the ISR have the same log start offset and the same records |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
 //! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.
@@ -134,7 +134,7 @@ fn unsettled_partition(nodes: &[&Node], image: &ClusterImage, are_logs_compared:
             let starts: BTreeSet<_> =
                 partition.replicas.iter().map(|&id| replica(id).map(|it| it.log_start())).collect();
             if are_logs_compared && starts.len() > 1 {
-                return Some(format!("P13: the logs of {}-{number} start at {starts:?}", topic.name));
+                return Some(format!("P14: the logs of {}-{number} start at {starts:?}", topic.name));
             }
         }
     }

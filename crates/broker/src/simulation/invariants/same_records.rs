@@ -1,4 +1,4 @@
-//! P13: the members of a settled ISR hold the same records.
+//! P14: the members of a settled ISR hold the same records.
 //!
 //! Each replica compacts by itself, so compacted logs must agree on the last value of each key instead.
 
@@ -50,7 +50,7 @@ impl SameRecords {
             for (other, replica) in &replicas[1..] {
                 let found = content(replica.log(), start, end, is_compacted);
                 if found.is_some() && expected.is_some() && found != expected {
-                    violated(format!("P13: {partition} has {expected:?} on broker {first}, but {found:?} on {other}"));
+                    violated(format!("P14: {partition} has {expected:?} on broker {first}, but {found:?} on {other}"));
                 }
             }
         }
