@@ -50,6 +50,20 @@ fn entry_point_starts_a_node_a_subcommand_or_any_other_command() {
     assert!(file.contains("\nUSER 1000:1000\n"), "not as root");
 }
 
+#[test]
+fn container_is_unhealthy_only_if_a_restart_may_help() {
+    let script = format!("curl() {{ [ -n \"$BODY\" ] && echo \"$BODY\"; }}\n{}", deploy("image/health"));
+    let passes = |body: &str| {
+        Command::new("bash").args(["-c", &script]).env("BODY", body).output().expect("bash runs").status.success()
+    };
+    assert!(passes("ok") && !passes("not serving") && !passes(""));
+    for cause in wire::fitness::Cause::ALL {
+        let problem = format!("{}: {}; {}", cause.name(), cause.text(), cause.remedy());
+        assert_eq!(passes(&format!("not serving: {problem}")), !cause.stops_node(), "{problem}");
+        assert_eq!(passes(&format!("not serving: full-disk: a disk is full\n{problem}")), !cause.stops_node());
+    }
+}
+
 /// The default log directory in a container that has these volumes and files, and a variable in Bitnami's style or none.
 fn data_directory(volumes: &[&str], files: &[&str], is_bitnami: bool) -> String {
     let directory = tempfile::tempdir().expect("a directory");
