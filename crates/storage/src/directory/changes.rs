@@ -57,12 +57,31 @@ impl Listing {
         }
     }
 
+    /// Returns true if a segment is new or has grown. Its records were copied from elsewhere.
+    fn has_added_records(&self, before: &Summary) -> bool {
+        self.segments.iter().any(|&(base_offset, length)| {
+            let found = before.segments.binary_search_by_key(&base_offset, |&(base, _)| base);
+            length > found.map_or(0, |index| before.segments[index].1)
+        })
+    }
+
     /// Returns true if segments from before the log start are back, and the log start was at a segment boundary. Kafka
     /// does not checkpoint such a log start, so it serves the restored records.
     pub(super) fn restores_deleted_segments(&self, before: &Summary) -> bool {
         before.segments.first().is_some_and(|&(base_offset, _)| base_offset == before.log_start)
             && self.segments.first().is_some_and(|&(base_offset, _)| base_offset < before.log_start)
     }
+}
+
+/// Removes the gap limits of a log that has got segments from elsewhere. They say nothing about those.
+pub(super) fn remove_stale_gap_limits(disk: &Disk, path: &Path, before: &Summary) -> io::Result<()> {
+    if !Listing::of(disk, path)?.has_added_records(before) {
+        return Ok(());
+    }
+    for marker in disk.list(path)?.iter().filter(|it| is_gap_marker(&it.name)) {
+        disk.remove_file(&path.join(&marker.name))?;
+    }
+    disk.sync_dir(path)
 }
 
 /// Returns true if the log lacks records that it had at the clean stop. Removing the oldest segments does not count:

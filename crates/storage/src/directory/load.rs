@@ -228,8 +228,8 @@ impl LogDirectory {
         if is_current { Source::Summary(&closed.summary) } else { Source::Files(hints) }
     }
 
-    /// Removes checkpoint lines that describe files which have been replaced. This precedes the removal of the summary,
-    /// without which a later start could not tell that they are stale.
+    /// Removes checkpoint lines and gap limits that describe files which have been replaced. This precedes the removal
+    /// of the summary, without which a later start could not tell that they are stale.
     fn remove_stale_lines(
         &self,
         partitions: &[TopicPartition],
@@ -243,6 +243,16 @@ impl LogDirectory {
             });
             self.remove_lines(name, &stale.collect::<Vec<_>>()).map_err(|error| self.unwritten(name, &error))
         };
+        for (partition, source) in partitions.iter().zip(sources) {
+            if let (Source::Files(hints), Some(closed)) = (source, last.closed(partition))
+                && hints.changes != Changes::None
+            {
+                let path = self.path.join(names::partition_directory(partition));
+                if let Err(error) = super::changes::remove_stale_gap_limits(&self.disk, &path, &closed.summary) {
+                    tracing::warn!(%partition, %error, "cannot remove vltava-gaps-* from a log whose files have changed");
+                }
+            }
+        }
         remove(names::LOG_STARTS, &|partition, hints| hints.log_start < offset_of(&last.log_starts, partition))?;
         remove(names::CLEANED_TO, &|_, hints| hints.changes != Changes::None)
     }

@@ -1,5 +1,6 @@
 //! What recovery believes of the files beside a segment: everything up to where it begins to read, if that rises and leads to a batch.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use types::Offset;
@@ -49,14 +50,21 @@ pub(super) fn trusted_part(segment: &Segment, from: Offset) -> Result<Trusted, S
     segment.load_index()?;
     let relative = from - segment.base_offset;
     let mut trusted = segment.with_index(|index| trusted_index(index, relative)).unwrap_or_default();
-    let first = Headers::new(segment.file()?, trusted.start, segment.size()).next();
-    let leads_to_a_batch = match first.map_err(|error| segment.failed("read", error))? {
-        // The scan has no batch before this one with which to compare its base offset.
-        Step::Batch(_, header) => {
-            (segment.base_offset..=from).contains(&header.base_offset())
-                && trusted.start_offset.is_none_or(|indexed| header.last_offset() - segment.base_offset <= indexed)
+    let mut headers = Headers::new(segment.file()?, trusted.start, segment.size());
+    let mut next = || headers.next().map_err(|error| segment.failed("read", error));
+    let leads_to_a_batch = match next()? {
+        // The scan has no batch before this one with which to compare its base offset, and judges the next one by it.
+        Step::Batch(_, header) if (segment.base_offset..=from).contains(&header.base_offset()) => {
+            match trusted.start_offset.map(|indexed| (header.last_offset() - segment.base_offset).cmp(&indexed)) {
+                None | Some(Ordering::Equal) => true,
+                // Apache Kafka's followers index the last offset of several batches.
+                Some(Ordering::Less) => {
+                    matches!(next()?, Step::Batch(_, after) if after.base_offset() == header.next_offset())
+                }
+                Some(Ordering::Greater) => false,
+            }
         }
-        Step::End | Step::Broken(..) => false,
+        Step::Batch(..) | Step::End | Step::Broken(..) => false,
     };
     if !leads_to_a_batch {
         trusted = Trusted::default();

@@ -16,7 +16,7 @@ use super::Log;
 use super::state::LogState;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
-use crate::segment::{Segment, Window};
+use crate::segment::{Headers, Segment, Step, Window};
 
 /// Bytes that are read at once.
 const CHUNK: usize = 256 * 1024;
@@ -100,6 +100,8 @@ impl Log {
         let limit = state.segments.get(index + 1).map_or(log_end, |next| next.base_offset);
         let limits = self.gap_limits()?;
         let mut walk = Walk {
+            state: &state,
+            index,
             window: Window::new(segment.file_to_send()?, size, CHUNK),
             epochs: self.with_epochs(Epochs::clone)?,
             last_indexed: segment.largest_timestamp()?.map_or(-1, |(_, offset)| offset),
@@ -121,7 +123,8 @@ impl Log {
         if self.truncations.load(Ordering::Acquire) != truncations {
             return Err(out_of_range);
         }
-        Ok(Located { verified, state, index, position: walk.start, end_position: walk.position })
+        let Walk { start, position, .. } = walk;
+        Ok(Located { verified, state, index, position: start, end_position: position })
     }
 }
 
@@ -132,7 +135,10 @@ pub(super) fn has_other_epoch(epochs: &Epochs, batch: &Header) -> bool {
 }
 
 /// A walk over one segment.
-struct Walk {
+struct Walk<'a> {
+    state: &'a LogState,
+    /// The index of the segment.
+    index: usize,
     window: Window,
     epochs: Epochs,
     /// The last offset in the time index. The segment had a batch there.
@@ -152,7 +158,7 @@ struct Walk {
     follows_other_epoch: bool,
 }
 
-impl Walk {
+impl Walk<'_> {
     /// Moves behind an indexed batch that is intact and lies before this offset, if there is one.
     fn seek(&mut self, segment: &Segment, offset: Offset) -> Result<(), StorageError> {
         let mut position = segment.position_before(offset - 1)?.min(self.size);
@@ -280,8 +286,26 @@ impl Walk {
         // A log that was copied into a recreated topic has whole runs of batches with other epochs.
         let is_corrupt = has_other_epoch(&self.epochs, header)
             && !self.follows_other_epoch
-            && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next));
+            && !next.is_some_and(|next| has_other_epoch(&self.epochs, &next))
+            && !self.neighbours_in_other_segments(behind).any(|it| has_other_epoch(&self.epochs, &it));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
+    }
+
+    /// The batches next to the current one, which ends at `behind`, that lie in other segments and can be read.
+    fn neighbours_in_other_segments(&self, behind: u64) -> impl Iterator<Item = Header> {
+        let headers = |index: usize, near: u64| {
+            let segment = self.state.segments.get(index)?;
+            let start = segment.indexed_position(near).ok()?;
+            let mut headers = Headers::new(segment.file().ok()?, start, self.state.size_of(index));
+            Some(std::iter::from_fn(move || match headers.next() {
+                Ok(Step::Batch(_, header)) => Some(header),
+                _ => None,
+            }))
+        };
+        let previous = self.index.checked_sub(1).filter(|_| self.position == 0);
+        let next = (behind == self.size).then_some(self.index + 1);
+        let before = previous.and_then(|index| headers(index, u64::MAX)?.last());
+        before.into_iter().chain(next.and_then(|index| headers(index, 0)?.next()))
     }
 
     /// Moves to the next position that has the magic byte and a possible base offset.

@@ -47,7 +47,9 @@ impl Recovery<'_> {
             return Ok(false);
         }
         let end = expected + i64::from(header.last_offset_delta()) + 1;
-        if self.header_after(segment, position, header)?.is_some_and(|next| next.base_offset() != end) {
+        let next_batch = self.header_after(segment, position, header)?.map(|it| it.base_offset());
+        let next_segment = self.segment_after(segment, position, header).map(|it| it.base_offset);
+        if next_batch.or(next_segment).is_some_and(|next| next != end) {
             return Ok(false);
         }
         let written = segment.file()?.write_all_at(&[IoSlice::new(&expected.to_be_bytes())], position);
@@ -75,12 +77,17 @@ impl Recovery<'_> {
         })
     }
 
+    /// The next segment, if this batch is the last of its own.
+    fn segment_after(&self, segment: &Segment, position: u64, header: &Header) -> Option<&Segment> {
+        let next = self.segments.iter().find(|it| it.base_offset > segment.base_offset)?;
+        (position + header.size() as u64 >= segment.size()).then_some(next)
+    }
+
     /// The header of the log's next batch, if it can be parsed.
     fn header_after(&self, segment: &Segment, position: u64, header: &Header) -> Result<Option<Header>, StorageError> {
-        let behind = position + header.size() as u64;
-        let (segment, position) = match self.segments.iter().find(|it| it.base_offset > segment.base_offset) {
-            Some(next) if behind >= segment.size() => (&**next, 0),
-            _ => (segment, behind),
+        let (segment, position) = match self.segment_after(segment, position, header) {
+            Some(next) => (next, 0),
+            None => (segment, position + header.size() as u64),
         };
         let mut headers = Headers::new(segment.file()?, position, segment.size());
         headers.read_at_once(batch::HEADER_LENGTH);

@@ -1,5 +1,7 @@
 //! Gaps between offsets, and flipped bits in the header fields that the CRC does not cover.
 
+use batch::Batches;
+
 use super::*;
 
 /// The bits of the base offset, the length, the leader epoch and the magic byte.
@@ -106,6 +108,56 @@ fn recovery_corrects_a_flipped_base_offset() {
             assert_eq!(bench.log().log_end_offset(), 2 * BATCHES as Offset);
         }
     }
+}
+
+#[test]
+fn recovery_does_not_fit_an_intact_batch_to_the_flipped_one_at_which_it_starts() {
+    for bit in 0..5 {
+        let mut bench = Bench::new(LogOptions { index_interval_bytes: 0, ..LogOptions::default() });
+        (0..12).for_each(|_| _ = bench.append(2, 20));
+        bench.restart();
+        bench.append(2, 20);
+        let (name, size) = (names::file_name(0, names::LOG), plain(2, 20, 1000).size());
+        let intact = bench.disk.read(&bench.path(&name)).unwrap();
+        bench.tamper(&name, |bytes| bytes[11 * size + 7] ^= 1 << bit);
+        assert!(bench.crash().is_empty(), "bit {bit}");
+        assert!(bench.disk.read(&bench.path(&name)).unwrap()[..13 * size] == intact[..13 * size], "bit {bit}");
+    }
+}
+
+#[test]
+fn recovery_does_not_move_a_batch_that_the_next_segment_confirms() {
+    let mut bench = Bench::new(LogOptions::default());
+    bench.log().append_as_follower(&[batch_at(0), batch_at(3)].concat().into(), 5).unwrap();
+    bench.log().roll().unwrap();
+    remove_marker(&bench);
+    bench.disk.write_durably(&bench.path("vltava-gaps-0-0.deleted"), b"").unwrap();
+    bench.crash();
+    let stored = bench.disk.read(&bench.path(&names::file_name(0, names::LOG))).unwrap();
+    assert!(Batches::stored(&stored).all(|batch| batch.unwrap().base_offset() != 1));
+}
+
+#[test]
+fn compacted_segment_that_is_copied_into_a_stopped_log_opens_whole() {
+    let mut bench = Bench::new(LogOptions::default());
+    bench.log().append_as_follower(&batch_at(0), 5).unwrap();
+    bench.stop();
+    bench.tamper(&names::file_name(0, names::LOG), |bytes| *bytes = [0, 3, 9, 11].map(batch_at).concat());
+    assert!(bench.open().is_empty());
+    assert_eq!(read_all(bench.log(), 0, Isolation::LogEnd), [0, 3, 9, 11]);
+}
+
+#[test]
+fn epochs_of_a_log_in_a_recreated_topic_are_no_corruption_at_segment_boundaries() {
+    let size = plain(2, 20, 1000).size();
+    let bench = Bench::new(LogOptions { segment_bytes: size as u32, ..LogOptions::default() });
+    for epoch in [0, 3, 4, 4, 0] {
+        bench.log().begin_epoch(epoch).unwrap();
+        bench.log().append(Append::from_client(plain(2, 20, 1000), epoch)).unwrap();
+    }
+    bench.log().advance_high_watermark(Offset::MAX);
+    let (bytes, is_corrupt) = consume(bench.log(), 0, usize::MAX);
+    assert_eq!((bytes.len(), is_corrupt), (5 * size, false));
 }
 
 #[test]
