@@ -38,12 +38,16 @@ pub(crate) fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<G
 
 impl Partition {
     /// The limits that go with the records from this offset on. New records without gaps need none, which keeps the
-    /// field out of nearly all responses.
+    /// field out of nearly all responses, unless a follower would then take any gap.
     pub(crate) fn gap_limits_from(&self, offset: Offset) -> Option<GapLimits> {
         let limits = self.log.gap_limits().ok()?;
         let log_end = self.log_end();
-        (offset < limits.end().max(self.high_watermark()))
+        (offset < limits.end().max(self.high_watermark()) || self.expects_gaps())
             .then(|| GapLimits { known: limits.known.min(log_end), inherited: limits.inherited.min(log_end) })
+    }
+
+    fn expects_gaps(&self) -> bool {
+        self.log.options().compact || self.is_mirrored()
     }
 
     /// Appends fetched batches, unless they have a gap that the leader's log cannot have.
@@ -73,7 +77,7 @@ impl Partition {
         let end = gap.end.max(high_watermark);
         // Compaction stays below the high watermark, and only a mirror appends gaps above it.
         let is_flipped_bit = gap.end > high_watermark && (gap.start ^ gap.end).count_ones() == 1;
-        if self.log.options().compact || self.is_mirrored() {
+        if self.expects_gaps() {
             Some(GapLimits { known: end, inherited: 0 })
         } else {
             (!is_flipped_bit).then_some(GapLimits { known: 0, inherited: end })

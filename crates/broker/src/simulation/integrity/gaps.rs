@@ -11,7 +11,7 @@ use wire::{UnknownTags, fetch_response};
 
 use super::{COMPACTED, busy_shape, bytes, churn, filled, flip, is_corrupt, put, segments, strays};
 use crate::partition::gaps;
-use crate::simulation::clients::{operator, reader};
+use crate::simulation::clients::{operator, produce, reader};
 use crate::simulation::damage::Damage;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, batch, cluster};
 use crate::simulation::shape::{LOG_DIR, Shape};
@@ -58,6 +58,30 @@ fn make_hole(world: &mut World, broker: NodeId, size: usize) {
     let file = disk.open(&path, Open::ReadWrite).unwrap();
     file.write_all_at(&[IoSlice::new(&content)], 0).unwrap();
     file.set_len(content.len() as u64).unwrap();
+}
+
+#[test]
+fn follower_of_a_compacted_topic_copies_no_hole_above_the_high_watermark() {
+    let mut world = cluster(&busy_shape(), &[A, B], &[("cleanup.policy", "compact"), ("min.insync.replicas", "2")]);
+    world.stop(B);
+    // The tail cache does not keep a batch of this size.
+    let mut builder = batch::BatchBuilder::new(0);
+    builder.append(world.clock.now_ms(), Some(b"key"), Some(&[7; 20_000]), &[]);
+    let request = produce(&(TOPIC.to_owned(), 0), builder.build().unwrap(), None);
+    let mut client = world.client("producer");
+    world.complete(async move {
+        while client.ask(11, &wire::ProduceRequest { acks: 1, ..request.clone() }).await.is_err() {}
+    });
+    assert_eq!(world.replica(A).unwrap().log_end(), 1);
+    let intact = bytes(&world, A);
+    world.invariants.corrupt_brokers().insert(A);
+    flip(&world, A, 0, 40);
+    world.restart(B);
+    world.wait_for("the follower does not catch up", WAIT_MS, |world| {
+        world.replica(B).is_some_and(|it| it.high_watermark() == 1)
+    });
+    assert!(bytes(&world, B) == intact);
+    assert_eq!(world.replica(B).unwrap().log().gap_limits().unwrap().end(), 0);
 }
 
 #[test]
