@@ -2,8 +2,8 @@
 //!
 //! The failure detector reports which brokers cannot connect to which. An election takes a replica that a member of the
 //! ISR cannot reach only if there is no other clean choice, and a leader that too few followers reach hands over to
-//! another member of the ISR. If enough followers remain, those that cannot reach the leader leave the ISR instead.
-//! Nobody is fenced, so a wrong report costs only an election or an ISR change.
+//! another member of the ISR. If enough followers remain, or no member would do better, those that cannot reach the
+//! leader leave the ISR instead. Nobody is fenced, so a wrong report costs only an election or an ISR change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();
         change.unreachable.retain(|&id| links.isr_under(id, partition) < required);
-        if !change.unreachable.contains(&partition.leader) {
+        // Until such a follower has left, the leader acknowledges nothing, not even with `acks=1`.
+        if !change.unreachable.contains(&partition.leader) || change.unreachable.len() == partition.isr.len() {
             change.isr.retain(|&id| !links.has_lost_leader(id, partition));
         }
         let record = change.into_record();

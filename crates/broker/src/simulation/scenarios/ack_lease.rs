@@ -114,6 +114,22 @@ fn one_silent_follower_of_two_delays_nothing() {
 }
 
 #[test]
+fn two_replicas_that_cannot_reach_each_other_take_writes_long_before_the_lag_limit() {
+    let mut shape = separate();
+    shape.settings.push(("replica.lag.time.max.ms", "30000"));
+    let mut world = cluster(&shape, &[A, B], &[]);
+    world.write(A, "before");
+    for (from, to) in [(A, B), (B, A)] {
+        world.network.cut(from, to, Duration::from_millis(FOREVER_MS));
+    }
+    world.run_for(9_000);
+    let (traffic, leader) = (Traffic::default(), world.registration().leader);
+    traffic.run(&mut world, leader, 600);
+    assert!(traffic.0.lock().iter().filter(|it| it.1.is_none()).count() as u64 >= 400 / PERIOD_MS);
+    assert_eq!(traffic.lost(&mut world), []);
+}
+
+#[test]
 fn steps_of_the_wall_clock_change_no_leader_and_no_isr() {
     let (mut world, ..) = combined(separate(), 0, false);
     let state = |world: &World| (world.active_controller(), world.registration().partition_epoch);
