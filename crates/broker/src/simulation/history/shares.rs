@@ -1,6 +1,6 @@
 //! What the members of a share group observe: G6.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{LeaderEpoch, NodeId, Offset};
@@ -8,6 +8,7 @@ use types::{LeaderEpoch, NodeId, Offset};
 use super::{History, Place, violated};
 use crate::simulation::clients::reader::{Found, What};
 use crate::simulation::clients::sharer::{DELIVERY_LIMIT, LOCK};
+use crate::simulation::script::COMPACTED;
 
 /// One delivery of one record.
 #[derive(Clone, Debug)]
@@ -78,10 +79,15 @@ impl History {
         record.finished = record.finished.or(is_confirmed.then_some(now));
     }
 
-    /// The offsets of the records that no member has accepted.
+    /// The offsets of the records that no member has accepted. Replicas compact independently, so the group may have
+    /// passed a superseded record under a leader that had removed it.
     pub(in crate::simulation) fn unaccepted(&mut self, place: &Place, committed: &[Found]) -> Vec<Offset> {
         let deleted = self.deleted.get(place).copied().unwrap_or(0);
-        let offsets = committed.iter().filter(|it| matches!(it.what, What::Record { .. })).map(|it| it.offset);
+        let mut later_keys = BTreeSet::new();
+        let offsets = committed.iter().rev().filter_map(|it| match &it.what {
+            What::Record { key, .. } if place.0 != COMPACTED || later_keys.insert(key) => Some(it.offset),
+            What::Record { .. } | What::End { .. } => None,
+        });
         offsets.filter(|&offset| offset >= deleted && !self.shared_record(place, offset).may_be_accepted).collect()
     }
 }
