@@ -148,7 +148,8 @@ fn verify_index(
 /// Up to which offset a start believes in a log: all of it after a clean stop, otherwise up to the last checkpoint. Behind that, damage
 /// is the end of the log and no more.
 pub fn believed_to(disk: &Disk, log_dir: &Path, partition: &TopicPartition) -> io::Result<Offset> {
-    if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) {
+    // Vltava's clean stop stores the end as the recovery point, which stays true if the mark is restored from a backup.
+    if disk.exists(&log_dir.join(names::CLEAN_SHUTDOWN)) && !disk.exists(&log_dir.join(names::LOGS)) {
         return Ok(Offset::MAX);
     }
     let path = log_dir.join(names::RECOVERY_POINTS);

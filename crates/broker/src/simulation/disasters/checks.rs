@@ -48,8 +48,8 @@ impl Disaster {
             }
             // Above the recovery point, damage looks the same. The start keeps what follows it in a reported copy.
             let recovery_point = records::recovery_point(&self.world.machine(victim.id).simulated.disk(), topic);
-            let damaged = unpowered[index].difference(&after[index]).next().copied();
-            if let Some(gap) = damaged.filter(|it| it.0 >= recovery_point) {
+            let damaged = unpowered[index].difference(&after[index]).find(|it| it.0 >= recovery_point).copied();
+            if let Some(gap) = damaged {
                 after[index].retain(|record| *record < gap);
             }
         }

@@ -332,3 +332,15 @@ fn partition_without_an_intact_replica_is_reported() {
 fn removed_first_segment_is_noticed_after_a_power_cut() {
     run_all([1_798_510_305_507].into_iter());
 }
+
+/// Snapshots that look intact meet a longer log with a removed segment.
+#[test]
+fn restored_snapshots_do_not_outvote_an_unreadable_log() {
+    run_all([1_040, 1_150].into_iter());
+}
+
+/// A backup brings the mark of a clean stop back, beside a metadata log that a power cut has torn.
+#[test]
+fn restored_shutdown_mark_does_not_make_a_torn_metadata_log_corrupt() {
+    run_all([1_798_531_944_043].into_iter());
+}

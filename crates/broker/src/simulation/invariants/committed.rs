@@ -19,6 +19,8 @@ pub(super) struct Committed {
     pub(super) end: Offset,
     /// The leaders from this epoch on must have everything before `end`.
     pub(super) epoch: LeaderEpoch,
+    /// A run has flipped bits. In the leader epoch of a log's last batch, that cannot be detected and is replicated.
+    pub(super) may_have_flipped_epoch: bool,
 }
 
 impl Committed {
@@ -31,6 +33,10 @@ impl Committed {
     pub(super) fn has_boundary(&self, end: Offset, epoch: LeaderEpoch) -> bool {
         let has_epoch = self.batches.range(..end).next_back().is_some_and(|(_, batch)| batch.0 == epoch);
         end <= self.unseen_end || (has_epoch && (end == self.end || self.batches.contains_key(&end)))
+    }
+
+    fn is_same_epoch(&self, known: LeaderEpoch, found: LeaderEpoch) -> bool {
+        (known ^ found).count_ones() <= u32::from(self.may_have_flipped_epoch)
     }
 
     /// Compares the batches in a range of one replica with the known ones, and adds the new ones.
@@ -52,7 +58,7 @@ impl Committed {
             for batch in Batches::new(&bytes).map_while(Result::ok).take_while(|it| it.last_offset() < range.end) {
                 let (base, found) = (batch.base_offset(), (batch.leader_epoch(), batch.crc()));
                 match self.batches.get(&base) {
-                    Some(known) if known.0 == found.0 && (is_compacted || known.1 == found.1) => {}
+                    Some(known) if self.is_same_epoch(known.0, found.0) && (is_compacted || known.1 == found.1) => {}
                     None if base >= self.end || base < self.unseen_end || is_compacted => {
                         self.batches.insert(base, found);
                     }

@@ -163,6 +163,7 @@ impl Replicas {
             return;
         };
         let committed = self.committed.entry(key_of(&partition)).or_default();
+        committed.may_have_flipped_epoch |= !self.corrupt.is_empty();
         if let Err(error) = committed.compare(partition.log(), seen.compared..end, epoch) {
             violated(format!("P2: in {partition} on broker {id}, {error}"));
         }
