@@ -4,6 +4,8 @@
 
 use std::sync::atomic::Ordering;
 
+use types::CLUSTER_METADATA;
+
 use super::Log;
 use crate::format::run_file;
 
@@ -27,6 +29,16 @@ impl Log {
             if self.state.peek(|state| state.segments.len() > 1) {
                 self.home.has_unsynced_line.store(true, Ordering::Release);
             }
+        }
+    }
+
+    /// Lists the segments again after some were removed or replaced, which withdraws the list. Until then, a start
+    /// cannot notice that a compacted log has lost a segment. The caller holds the writer's lock.
+    pub(super) fn record_segments(&self) {
+        if *self.partition().topic != *CLUSTER_METADATA {
+            // After two changes, the list can have the address of the recorded one.
+            self.recorded_segments.store(0, Ordering::Relaxed);
+            self.record_end();
         }
     }
 

@@ -113,6 +113,7 @@ impl Log {
         let marked: Result<Vec<_>, _> = marked.collect();
         self.publish(|state, _| state.segments = state.segments[count..].to_vec().into());
         let paths = marked?.iter().flatten().map(|name| self.home.file(name)).collect();
+        self.record_segments();
         tracing::info!(partition = %self.home.partition, segments = count, log_start = self.log_start_offset(), "deleted old segments");
         Ok(Removal::new(self.home.disk.clone(), self.home.health(), paths, options.file_delete_delay_ms))
     }

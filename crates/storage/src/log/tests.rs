@@ -12,6 +12,7 @@ mod old_formats;
 mod padding;
 mod reads;
 mod recovery;
+mod removed_segments;
 mod repairs;
 mod slow_disk;
 mod tail;
@@ -114,6 +115,13 @@ impl Bench {
     /// Appends a batch of so many records, each with so many bytes.
     pub(super) fn append(&self, count: usize, bytes: usize) -> AppendInfo {
         self.log().append(Append::from_client(plain(count, bytes, 1000), 0)).unwrap()
+    }
+
+    /// Compacts the closed segments.
+    fn compact(&self) {
+        let options = CleanerOptions { dedupe_bytes: 4096, load_factor: 0.9, io_bytes: 4096, syncs_first: true };
+        let cleanable = self.log().cleanable(None, 1_000_000).unwrap().unwrap();
+        self.log().clean(&cleanable, &options, 1_000_000, &|_| true, &|it| it.run().unwrap()).unwrap().unwrap();
     }
 
     pub(super) fn checkpoint(&self) {

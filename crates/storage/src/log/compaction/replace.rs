@@ -68,6 +68,10 @@ impl Log {
             state.segments = segments.into();
             forget_places(state, old);
         });
+        self.record_segments();
+        drop(writer);
+        // An idle log has no further fsync that would include the line.
+        self.home.health().run.sync();
         let delay = self.options.load().file_delete_delay_ms;
         Ok(Some(Removal::new(self.home.disk.clone(), self.home.health(), paths, delay)))
     }
