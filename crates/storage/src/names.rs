@@ -32,6 +32,7 @@ pub(crate) const META: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
+pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";

@@ -62,9 +62,11 @@ pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i
     }
 }
 
-/// Runs from the broker's registration on. The only broker of a cluster writes nothing.
+/// Runs from the broker's registration on. The only broker of a cluster writes only `vltava-boot`.
 pub(crate) async fn keep_recorded(node: Arc<Node>, group: Group) {
     let (cluster, interval) = (&node.cluster, tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1)));
+    let worker = node.clone();
+    let _ = group.blocking(move || record_boot(&worker)).await;
     let is_ready = || node.directories.are_claimed() && !node.directories.log_reports.has_doubtful_replica();
     cluster.wait_for(|image| image.brokers().len() > 1 && is_ready()).await;
     let (mut recorded, mut absent) = (None, Vec::new());
@@ -77,6 +79,14 @@ pub(crate) async fn keep_recorded(node: Arc<Node>, group: Group) {
             None => fenced,
             Some(()) => Vec::new(),
         };
+    }
+}
+
+fn record_boot(node: &Node) {
+    for directory in log_directories(node).filter(|it| it.failure().is_none()) {
+        if let Err(error) = directory.record_boot() {
+            tracing::debug!(directory = %directory.path().display(), %error, "cannot write vltava-boot");
+        }
     }
 }
 

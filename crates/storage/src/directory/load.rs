@@ -12,6 +12,7 @@ use types::{CLUSTER_METADATA, Offset, TopicPartition};
 use super::LogDirectory;
 use super::changes::{Listing, first_offset, has_lost_records};
 use super::progress::Progress;
+use super::run::RunFile;
 use crate::error::{DirectoryError, StorageError};
 use crate::format::clean_shutdown;
 use crate::format::logs_checkpoint::{self, ClosedLog, Summary};
@@ -64,6 +65,8 @@ struct LastRun {
     closed: Option<Vec<ClosedLog>>,
     recovery_points: Offsets,
     log_starts: Offsets,
+    /// It was killed, and the machine has not restarted.
+    is_same_boot: bool,
 }
 
 impl LastRun {
@@ -120,8 +123,9 @@ impl LogDirectory {
         options: &(dyn Fn(&TopicPartition) -> Arc<LogOptions> + Sync),
         threads: usize,
     ) -> Result<LoadedLogs, DirectoryError> {
-        let last = self.last_run()?;
+        let mut last = self.last_run()?;
         let mut run = self.read_run();
+        last.is_same_boot &= !run.as_ref().is_some_and(RunFile::names_other_boot);
         let stopped_run = run.take_if(|_| last.mark.is_some_and(|epoch| epoch >= 0));
         let partitions = self.partitions()?;
         let closed_end = |partition: &TopicPartition| run.as_ref().map_or(0, |run| run.closed_end(partition));
@@ -151,10 +155,13 @@ impl LogDirectory {
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
         let mut loaded = self.load_partitions(&partitions, &sources, &last, options, threads);
-        // A later start must not take a corrupt closed segment for an incomplete end either.
+        // A later start must not take the corruption for an incomplete end either.
         for FailedLog { partition, error } in &loaded.failed {
-            let end = closed_end(partition);
-            if matches!(error, StorageError::Damaged { .. }) && end > offset_of(&last.recovery_points, partition) {
+            let corrupt_end = self.health.run.take_corrupt_batch(partition).map_or(0, |offset| offset + 1);
+            let end = closed_end(partition).max(corrupt_end);
+            if !matches!(error, StorageError::Damaged { .. }) {
+                self.health.run.note_unrecovered_log();
+            } else if end > offset_of(&last.recovery_points, partition) {
                 self.edit(names::RECOVERY_POINTS, |offsets| offsets.insert(partition.clone(), end) != Some(end))
                     .map_err(|error| self.unwritten(names::RECOVERY_POINTS, &error))?;
             }
@@ -195,7 +202,8 @@ impl LogDirectory {
             None => None,
         };
         let (recovery_points, log_starts) = (self.offsets(names::RECOVERY_POINTS)?, self.offsets(names::LOG_STARTS)?);
-        Ok(LastRun { mark, closed, recovery_points, log_starts })
+        let is_same_boot = self.is_same_boot() && mark.is_none();
+        Ok(LastRun { mark, closed, recovery_points, log_starts, is_same_boot })
     }
 
     /// Compares a partition's directory with the summary. Changes nothing.
@@ -203,6 +211,7 @@ impl LogDirectory {
         let mut hints = Hints {
             recovery_point: offset_of(&last.recovery_points, partition),
             closed_end,
+            is_same_boot: last.is_same_boot,
             log_start: offset_of(&last.log_starts, partition),
             may_be_tiered: self.may_be_tiered.load(Ordering::Relaxed) && *partition.topic != *CLUSTER_METADATA,
             // Kafka's mark covers all logs. Vltava's covers those in the summary.

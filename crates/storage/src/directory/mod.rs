@@ -1,5 +1,6 @@
 //! A log directory: whose it is, who uses it, and the checkpoint files over all its logs.
 
+mod boot;
 mod changes;
 mod checkpoints;
 mod copies;

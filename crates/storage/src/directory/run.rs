@@ -52,6 +52,11 @@ pub(super) struct RunFile {
 }
 
 impl RunFile {
+    /// Does it have a boot id, and not the current one?
+    pub(super) fn names_other_boot(&self) -> bool {
+        self.header.boot_id.is_some() && !self.is_same_boot
+    }
+
     /// The base offset of a log's last segment, or 0 if a power failure may have torn the earlier ones.
     pub(super) fn closed_end(&self, partition: &TopicPartition) -> Offset {
         let segments = self.logs.segments.get(partition).filter(|_| self.is_same_boot);

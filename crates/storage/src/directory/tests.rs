@@ -342,7 +342,8 @@ fn recovery_keeps_a_copy_of_the_batches_behind_a_corrupt_one() {
         let mut bytes = disk.read(segment).unwrap();
         let end = bytes.len() / 5 * (corrupt + 1);
         let at = if in_length { end - bytes.len() / 5 + 11 } else { end - 2 };
-        bytes[at] ^= 0x80;
+        // Recovery would correct a single bit of the length.
+        bytes[at] ^= 0x81;
         disk.write_durably(segment, &bytes).unwrap();
 
         let directory = open(&disk, "c", 1).unwrap();

@@ -10,11 +10,13 @@
 //! 3. That end is never before the recovery point, because everything before it was synced: damage there is reported, the
 //!    partition stays out of use, and another replica can repair it. Nothing is cut off. The exception is a last segment that
 //!    was replaced after a clean stop: a copy taken from a running node may end in an incomplete batch.
+//!    If the machine has not restarted, the same holds for everything but an interrupted last write (`torn_writes`).
 //! 4. Indexes, aborted transactions, leader epochs and producers are rebuilt from what was read.
 //!
 //! Recovering twice, or being interrupted in between, ends in the same state.
 
 mod header_fields;
+mod torn_writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,6 +52,8 @@ pub(crate) struct Hints {
     pub recovery_point: Offset,
     /// The segments before this offset were closed, and the machine has not restarted since, so none is incomplete.
     pub closed_end: Offset,
+    /// The machine has not restarted since the log was last recovered, so only its last write can be incomplete.
+    pub is_same_boot: bool,
     /// Records before this offset are deleted.
     pub log_start: Offset,
     /// The records between `log_start` and the first segment may be in an object store.
@@ -309,6 +313,10 @@ impl Recovery<'_> {
                 Step::Batch(_, batch) => batch,
                 Step::End => break None,
                 Step::Broken(..) if self.cut_padding(segment, position, expected)? => break None,
+                Step::Broken(..) if self.restore_framing(segment, position, expected)? => {
+                    batches = WholeBatches::new(segment.file()?, position, size);
+                    continue;
+                }
                 Step::Broken(_, reason) => break Some(reason),
             };
             let header = *batch.header();
@@ -326,6 +334,10 @@ impl Recovery<'_> {
             // Epochs fall in a partition that was copied into a recreated topic, and Kafka keeps such batches.
             let min_epoch = if *self.home.partition.topic == *CLUSTER_METADATA { epoch } else { LeaderEpoch::MIN };
             if let Err(reason) = check(&batch, segment.base_offset, expected, min_epoch) {
+                if !batch.crc_is_valid() && self.restore_framing(segment, position, expected)? {
+                    batches = WholeBatches::new(segment.file()?, position, size);
+                    continue;
+                }
                 break Some(reason);
             }
             index.add(segment.base_offset, position, &batch, self.options.index_interval_bytes);
@@ -386,7 +398,11 @@ impl Recovery<'_> {
         let is_below = |point: Offset| self.end < point && self.hints.log_start < point;
         let next_offset = self.segments.get(index + 1).map(|next| next.base_offset);
         let was_complete = next_offset.is_some_and(|next| self.hints.log_start < next && next <= self.hints.closed_end);
-        if was_complete {
+        let is_corrupt = !is_below(self.hints.recovery_point) && self.is_corrupt(index, position)?;
+        if is_corrupt {
+            self.home.health().run.note_corrupt_batch(&self.home.partition, self.end.max(self.hints.log_start));
+        }
+        if was_complete || is_corrupt {
             // The recovery point will be raised. The next start must not skip this segment by a later snapshot.
             let scanned_from = segment.base_offset.max(self.hints.recovery_point);
             for &offset in self.snapshots.iter().filter(|&&offset| offset > scanned_from) {
@@ -395,6 +411,7 @@ impl Recovery<'_> {
             self.home.sync_names()?;
         }
         if was_complete
+            || is_corrupt
             || is_below(self.hints.recovery_point)
             || (is_below(self.synced) && intact_batches(self.home, &segment, position)?.is_some())
         {

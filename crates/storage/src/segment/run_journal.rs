@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use runtime::{Disk, File, Open};
+use types::{Offset, TopicPartition};
+
+use crate::format::offset_checkpoint::Offsets;
 
 /// The file is rewritten when this many bytes have been appended.
 const MAX_APPENDED_BYTES: u64 = 1 << 20;
@@ -17,6 +20,11 @@ pub(crate) struct RunJournal {
     open: Mutex<Option<OpenJournal>>,
     has_torn_log: AtomicBool,
     has_discarded_batches: AtomicBool,
+    has_unrecovered_log: AtomicBool,
+    /// The offset at which recovery has found a log corrupt above its recovery point.
+    corrupt_batches: Mutex<Offsets>,
+    /// `vltava-boot`, which is removed together with `vltava-run`.
+    boot_file: Mutex<Option<(Disk, PathBuf)>>,
 }
 
 #[derive(Debug)]
@@ -65,6 +73,30 @@ impl RunJournal {
             // A failed disk may reject this too. The controller still compares the logs.
             let _ = open.disk.remove_file(&open.path);
         }
+        if let Some((disk, path)) = self.boot_file.lock().take() {
+            let _ = disk.remove_file(&path);
+        }
+    }
+
+    pub(crate) fn remove_on_discard(&self, disk: &Disk, path: PathBuf) {
+        *self.boot_file.lock() = Some((disk.clone(), path));
+    }
+
+    /// The recovery of a log has failed, so it may still have the torn writes of a power failure.
+    pub(crate) fn note_unrecovered_log(&self) {
+        self.has_unrecovered_log.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_unrecovered_log(&self) -> bool {
+        self.has_unrecovered_log.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_corrupt_batch(&self, partition: &TopicPartition, offset: Offset) {
+        self.corrupt_batches.lock().insert(partition.clone(), offset);
+    }
+
+    pub(crate) fn take_corrupt_batch(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.corrupt_batches.lock().remove(partition)
     }
 
     pub(crate) fn needs_rewrite(&self) -> bool {

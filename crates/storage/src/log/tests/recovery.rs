@@ -187,8 +187,60 @@ fn every_flipped_bit_behind_the_recovery_point_ends_the_log_there() {
         // Offsets and the epoch are not covered by the CRC; a higher offset or epoch alone is a log that Kafka would accept, too.
         let log_end = bench.log().log_end_offset();
         let uncovered = at < start + 8 || (start + 12..start + 16).contains(&at);
-        assert!(log_end == 2 || uncovered, "byte {}: {log_end}", at - start);
+        let is_restored = (start + 8..start + 12).contains(&at) || at == start + 16;
+        assert!(log_end == if is_restored { 6 } else { 2 } || uncovered, "byte {}: {log_end}", at - start);
         assert!(log_end >= 2, "what was synced stays");
+    }
+}
+
+/// Three batches above the recovery point, in a directory that knows the boot id. Returns also the size of one.
+fn running() -> (Bench, usize) {
+    let bench = Bench::new(LogOptions::default());
+    bench.directory.as_ref().unwrap().record_boot().unwrap();
+    (0..3).for_each(|_| _ = bench.append(2, 30));
+    let size = bench.log().size() as usize / 3;
+    (bench, size)
+}
+
+#[test]
+fn flipped_length_or_magic_byte_is_corrected_after_a_kill() {
+    for (batch, bit) in (0..3).flat_map(|batch| (64..96).chain(128..136).map(move |bit| (batch, bit))) {
+        let (mut bench, size) = running();
+        let intact = bench.disk.read(&bench.path(ACTIVE)).unwrap();
+        bench.tamper(ACTIVE, |bytes| bytes[batch * size + bit / 8] ^= 1 << (bit % 8));
+        assert!(bench.crash().is_empty(), "batch {batch}, bit {bit}");
+        assert!(bench.disk.read(&bench.path(ACTIVE)).unwrap() == intact, "batch {batch}, bit {bit}");
+        assert_eq!(bench.log().log_end_offset(), 6);
+    }
+}
+
+#[test]
+fn corrupt_batch_is_not_truncated_after_a_kill_or_a_later_reboot() {
+    for (batch, at) in [(0, 70), (1, 9), (1, 16), (1, 30), (2, 70)] {
+        let (mut bench, size) = running();
+        bench.tamper(ACTIVE, |bytes| bytes[batch * size + at] ^= 0x30);
+        assert_eq!(bench.crash().len(), 1, "batch {batch}, byte {at}");
+        bench.disk.remove_file(Path::new("/logs/vltava-boot")).unwrap();
+        assert_eq!(bench.crash().len(), 1, "batch {batch}, byte {at}");
+        assert_eq!(bench.disk.read(&bench.path(ACTIVE)).unwrap().len(), 3 * size);
+        // The operator gives the records up.
+        bench.tamper(ACTIVE, |bytes| bytes.truncate(batch * size));
+        assert!(bench.crash().is_empty());
+        assert_eq!(bench.append(1, 10).base_offset, 2 * batch as i64);
+    }
+}
+
+#[test]
+fn write_that_a_kill_interrupts_is_truncated_also_if_its_records_are_batches() {
+    let inner = BatchBuilder::end_transaction(1, 0, 0, EndTransactionMarker { committed: true, coordinator_epoch: 0 });
+    let mut outer = BatchBuilder::new(6);
+    outer.append(1000, Some(&inner.build().unwrap()), Some(b"value"), &[]);
+    let last = outer.build().unwrap();
+    for (cut, zeros) in (0..last.len() - 1).flat_map(|cut| [(cut, 0), (cut, 500)]) {
+        let (mut bench, _) = running();
+        bench.tamper(ACTIVE, |bytes| bytes.extend([&last[..cut], &vec![0; zeros]].concat()));
+        assert!(bench.crash().is_empty(), "cut at {cut}, {zeros} zeros");
+        assert_eq!(bench.log().log_end_offset(), 6);
     }
 }
 

@@ -1,0 +1,99 @@
+//! Tells a corrupt batch above the recovery point from a torn write. Only a torn write may be truncated: a corrupt batch
+//! and those behind it may have been acknowledged.
+
+use std::io::IoSlice;
+
+use batch::{BatchView, HEADER_LENGTH, Header, LOG_OVERHEAD, MAGIC};
+use types::{CLUSTER_METADATA, Offset};
+
+use super::Recovery;
+use crate::error::StorageError;
+use crate::log::discarded::intact_batches;
+use crate::log::verify::MAGIC_AT;
+use crate::segment::{Segment, Window};
+
+/// A corrupt length must not cause a larger read.
+const MAX_RESTORED_BYTES: u64 = 32 * 1024 * 1024;
+/// A kill ends a write at a page boundary, which is a multiple of this.
+const SECTOR: u64 = 512;
+
+impl Recovery<'_> {
+    /// Corrects one flipped bit in the length or the magic byte of the batch at `position`, and returns true if it did.
+    /// The CRC confirms the result.
+    pub(super) fn restore_framing(
+        &self,
+        segment: &Segment,
+        position: u64,
+        expected: Offset,
+    ) -> Result<bool, StorageError> {
+        let Some(found) = header_at(segment, position)? else { return Ok(false) };
+        let base = found.base_offset();
+        if base != expected && (base < expected || !self.allows_gap_before(base)) {
+            return Ok(false);
+        }
+        let lengths: Vec<i32> = match (found.magic() ^ MAGIC).count_ones() {
+            0 => (0..i32::BITS).map(|bit| found.length() ^ (1 << bit)).collect(),
+            1 => vec![found.length()],
+            _ => return Ok(false),
+        };
+        let sizes = HEADER_LENGTH as u64..=(segment.size() - position).min(MAX_RESTORED_BYTES);
+        for length in lengths {
+            let size = (i64::from(length) + LOG_OVERHEAD as i64) as u64;
+            if !sizes.contains(&size) {
+                continue;
+            }
+            let mut bytes = read(segment, position, size as usize)?;
+            if bytes.len() < size as usize {
+                continue;
+            }
+            bytes[size_of::<Offset>()..LOG_OVERHEAD].copy_from_slice(&length.to_be_bytes());
+            bytes[MAGIC_AT] = MAGIC as u8;
+            if BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()) {
+                let written = segment.file()?.write_all_at(&[IoSlice::new(&bytes[..=MAGIC_AT])], position);
+                written.map_err(|error| segment.failed("write", error))?;
+                segment.sync()?;
+                let partition = &self.home.partition;
+                tracing::warn!(%partition, segment = segment.base_offset, position, "corrected a corrupt batch header; check the disk");
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Is it certain that no interrupted write explains the bytes from this position of a segment on? A killed process
+    /// leaves the first part of its last write, followed by the end of the file or by padding.
+    pub(super) fn is_corrupt(&self, index: usize, position: u64) -> Result<bool, StorageError> {
+        // The quorum supplies what a voter has truncated.
+        if !self.hints.is_same_boot || *self.home.partition.topic == *CLUSTER_METADATA {
+            return Ok(false);
+        }
+        let segment = &self.segments[index];
+        if self.segments[index + 1..].iter().any(|it| it.size() > 0) {
+            return Ok(self.segments[index + 1].base_offset > self.hints.log_start);
+        }
+        let header = header_at(segment, position)?;
+        let header = header.filter(|it| it.magic() == MAGIC && it.size() >= HEADER_LENGTH && it.base_offset() >= 0);
+        let first_intact = intact_batches(self.home, segment, position)?.map(|(offsets, _)| offsets.start);
+        let Some(header) = header else { return Ok(first_intact.is_some()) };
+        let end = position + header.size() as u64;
+        let is_cut_short = end > segment.size() || {
+            // Most batches end in one zero.
+            let tail = read(segment, end - 2, 2)?;
+            tail == [0, 0] || tail.last() == Some(&0) && (end - 1).is_multiple_of(SECTOR)
+        };
+        // The records of an incomplete batch can contain batches themselves, so the offset must fit.
+        let follows = |offset: Offset| offset == header.base_offset() || offset == header.next_offset();
+        Ok(!is_cut_short || first_intact.is_some_and(follows))
+    }
+}
+
+/// The bytes at a position as a header of record format 2, unchecked.
+fn header_at(segment: &Segment, position: u64) -> Result<Option<Header>, StorageError> {
+    Ok(read(segment, position, HEADER_LENGTH)?.first_chunk().copied().map(Header::from_bytes))
+}
+
+/// Fewer bytes at the end of the segment.
+fn read(segment: &Segment, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
+    let mut window = Window::new(segment.file()?, segment.size(), length);
+    window.at(position, length).map(<[u8]>::to_vec).map_err(|error| segment.failed("read", error))
+}
