@@ -66,7 +66,12 @@ impl Disaster {
         let copies = shape.nodes().zip(after.iter().zip(unpowered));
         let mut readable = copies
             .filter(|(id, (now, earlier))| header_flips != Some(*id) && (!corrupt.contains(id) || now == earlier));
-        if !readable.any(|(_, (held, _))| is_whole(held)) || end == 0 {
+        // The longest log may lead although a later batch, which no other replica has, is corrupt.
+        let has_corrupt_end = corrupt.iter().map(|id| *id as usize - 1).any(|index| {
+            let mut destroyed = unpowered[index].intersection(&written.destroyed);
+            after[index].len() < unpowered[index].len() && destroyed.any(|it| it.0 >= end)
+        });
+        if !readable.any(|(_, (held, _))| is_whole(held)) || end == 0 || has_corrupt_end {
             self.scattered.insert(topic);
         }
         if !written.destroyed.is_empty() {
