@@ -79,6 +79,7 @@ struct Bucket {
     faults: Faults,
     is_down: bool,
     unreachable: BTreeSet<i32>,
+    denies_write: Option<fn(i32, &str, usize) -> bool>,
     stats: Stats,
 }
 
@@ -141,6 +142,11 @@ impl Simulated {
     /// Starts or ends an outage for all clients.
     pub fn set_available(&self, is_available: bool) {
         self.bucket.lock().is_down = !is_available;
+    }
+
+    /// Denies the writes for which `rule` holds. It gets the client, the object's name and its size.
+    pub fn deny_writes(&self, rule: fn(i32, &str, usize) -> bool) {
+        self.bucket.lock().denies_write = Some(rule);
     }
 
     /// Replaces the delays and faults.
@@ -221,6 +227,9 @@ impl Client {
         }
         let write = Write { name: name.to_owned(), content: content.concat().into(), only_if_absent };
         self.request(Operation::Put, |bucket| {
+            if bucket.denies_write.is_some_and(|rule| rule(self.id, name, write.content.len())) {
+                return Err(StoreError::new(ErrorKind::Denied, "simulated fault: HTTP 403".to_owned()));
+            }
             if self.store.happens(bucket.faults.late_write) {
                 bucket.late_writes.push(write);
                 return unavailable("timeout");

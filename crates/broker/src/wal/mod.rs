@@ -21,6 +21,7 @@ mod uploader;
 pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use config::{DirectMode, RemoteOptions};
@@ -45,6 +46,8 @@ use crate::tasks::{self, Group};
 const OWNER_LEASE: Duration = Duration::from_secs(3);
 /// The pause after a failed request.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The size of a test object. It takes several packets on any network.
+const PROBE_BYTES: usize = 32 << 10;
 /// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself. So the
 /// metadata shows that a cluster was restored, and which producers are older.
 const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
@@ -81,6 +84,8 @@ pub(crate) struct Wal {
 #[derive(Debug, Default)]
 struct Counts {
     started: Counter,
+    /// The uploads in flight whose PUT has failed repeatedly.
+    failing: AtomicUsize,
     objects: Counter,
     bytes: Counter,
     swept: Counter,
@@ -143,10 +148,26 @@ impl Wal {
         (self.counts.started.value(), finished)
     }
 
-    /// Sends the requests of an upload, for an empty object.
-    pub(crate) async fn can_write(&self) -> bool {
-        let name = format!("vltava/probes/{}", self.logs.node);
-        self.incarnation(OWNER_LEASE).await.is_ok() && self.store.put(&name, bytes::Bytes::new()).await.is_ok()
+    /// Does the PUT of a WAL object keep failing? It is repeated until it succeeds, also after a change of leader.
+    pub(crate) fn has_failing_upload(&self) -> bool {
+        self.counts.failing.load(Ordering::Relaxed) > 0
+    }
+
+    /// Sends the requests of an upload, for a test object. A store may deny writes by their name or size, so the object
+    /// has content, and for diskless topics it lies among the WAL objects.
+    pub(crate) async fn can_write(&self, is_diskless: bool) -> bool {
+        let Ok(incarnation) = self.incarnation(OWNER_LEASE).await else { return false };
+        let name = match is_diskless {
+            true => format!("{}/{}/probe", objects::wal(incarnation), self.logs.node),
+            false => format!("vltava/probes/{}", self.logs.node),
+        };
+        let is_written = self.store.put(&name, vec![0; PROBE_BYTES].into()).await.is_ok();
+        if is_written && is_diskless {
+            // If this fails, the object stays until the next test. Readers of the WAL skip its name.
+            let store = self.store.clone();
+            self.background.spawn(async move { drop(store.delete(&name).await) });
+        }
+        is_written
     }
 
     fn uploads(&self) -> &Uploads {

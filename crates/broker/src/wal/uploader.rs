@@ -26,6 +26,8 @@ const MAX_SECTIONS: usize = 16_384;
 const DIRECT_INTERVAL: Duration = Duration::from_secs(5);
 /// A PUT that takes this long is sent a second time.
 const HEDGE_AFTER: Duration = Duration::from_secs(1);
+/// An upload counts as failing after this many failed PUTs.
+const FAILING_AFTER: usize = 2;
 /// While an upload takes longer, mode `auto` replicates directly.
 const LATE_AFTER: Duration = Duration::from_secs(2);
 /// A PUT and two GETs cost as much as sending this many bytes to two other zones.
@@ -206,9 +208,13 @@ impl Uploader {
         let sections = parts.iter().map(|it| it.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();
+        let failures = AtomicUsize::new(0);
         let put = || async {
             while let Err(error) = wal.store.put_parts(&name, content.clone()).await {
                 tracing::debug!(%error, "cannot upload a WAL object; retrying");
+                if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
+                    wal.counts.failing.fetch_add(1, Ordering::Relaxed);
+                }
                 tasks::sleep(RETRY_BACKOFF).await;
             }
         };
@@ -217,6 +223,9 @@ impl Uploader {
                 biased;
                 () = put() => {}
                 () = async { tasks::sleep(HEDGE_AFTER).await; put().await } => {}
+            }
+            if failures.load(Ordering::Relaxed) >= FAILING_AFTER {
+                wal.counts.failing.fetch_sub(1, Ordering::Relaxed);
             }
         };
         let mut stored = std::pin::pin!(async {

@@ -1,7 +1,8 @@
 //! Checks whether the broker can write to the object store.
 //!
-//! A failed request or a late upload starts tests, which write one empty object. The symptom lasts until a test or an
-//! upload succeeds. A broker whose requests succeed sends no test, unless another broker's fail.
+//! A failed request or a late upload starts tests, which write one small object. The symptom lasts until a test or an
+//! upload succeeds. A WAL upload that keeps failing takes the place of the tests, because it may fail where they pass.
+//! A broker whose requests succeed sends no test, unless another broker's fail.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +46,12 @@ impl StoreCheck {
         self.uploads_wait = if is_waiting { self.uploads_wait + elapsed } else { Duration::ZERO };
         self.unproven_for = self.unproven_for.map(|age| age + elapsed);
         self.until_test = self.until_test.saturating_sub(elapsed);
-        let result = self.poll_test();
+        let upload_fails = wal.has_failing_upload() && !has_uploaded;
+        let mut result = self.poll_test();
+        if upload_fails {
+            result = Some(false);
+            self.mark_unproven();
+        }
         self.has_passed = is_in_question && result.unwrap_or(self.has_passed);
         self.has_failed |= result == Some(false);
         if result == Some(true) || has_uploaded {
@@ -53,7 +59,7 @@ impl StoreCheck {
             self.has_failed = false;
         }
         let has_reason = errors != self.errors || self.uploads_wait >= LATE_AFTER || self.has_failed || is_in_question;
-        if has_reason && self.test.is_none() && self.until_test.is_zero() {
+        if has_reason && !upload_fails && self.test.is_none() && self.until_test.is_zero() {
             self.errors = errors;
             self.start_test(node, wal);
         }
@@ -77,7 +83,8 @@ impl StoreCheck {
 
     fn start_test(&mut self, node: &Node, wal: &Arc<Wal>) {
         self.until_test = TEST_INTERVAL;
-        if !needs_store(node) {
+        let is_diskless = has_replica_with(node, "diskless.enable");
+        if !is_diskless && !has_replica_with(node, "remote.storage.enable") {
             self.unproven_for = None;
             self.has_failed = false;
             return;
@@ -85,9 +92,13 @@ impl StoreCheck {
         let ((sender, result), wal) = (oneshot::channel(), wal.clone());
         tasks::spawn(async move {
             // The node may be stopping.
-            let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write()).await == Some(true));
+            let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write(is_diskless)).await == Some(true));
         });
         self.test = Some(result);
+        self.mark_unproven();
+    }
+
+    fn mark_unproven(&mut self) {
         // The late uploads are part of the evidence, unless they are only large.
         self.unproven_for.get_or_insert(self.uploads_wait.min(LATE_AFTER / 2));
     }
@@ -103,11 +114,10 @@ impl StoreCheck {
     }
 }
 
-/// Has this broker a replica of a tiered or diskless topic?
-fn needs_store(node: &Node) -> bool {
+/// Has this broker a replica of a topic with this key set to true?
+fn has_replica_with(node: &Node, key: &str) -> bool {
     let image = node.cluster.image();
     image.topics().any(|topic| {
-        ["diskless.enable", "remote.storage.enable"].iter().any(|key| is_enabled(&image, &topic.name, key))
-            && topic.partitions.values().any(|it| it.replicas.contains(&node.id))
+        is_enabled(&image, &topic.name, key) && topic.partitions.values().any(|it| it.replicas.contains(&node.id))
     })
 }

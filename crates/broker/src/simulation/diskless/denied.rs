@@ -53,3 +53,45 @@ fn outage_of_the_store_moves_nothing() {
     assert_eq!((world.leadership(), world.causes(A)), (before, vec![]));
     assert_eq!(world.values(), ["first", "waits"]);
 }
+
+#[test]
+fn leader_whose_uploads_alone_are_denied_stays_aside_until_they_succeed() {
+    let rules: [fn(i32, &str, usize) -> bool; 3] = [
+        |broker, _, bytes| broker == A && bytes > 0,
+        |broker, name, _| broker == A && name.contains("/wal/"),
+        // No test object has such a name.
+        |broker, name, _| broker == A && tiering::wal::ObjectId::parse(name).is_some(),
+    ];
+    for rule in rules {
+        let mut world = diskless(DISKLESS);
+        world.bucket.deny_writes(rule);
+        world.begin(world.send(A, "waits"));
+        world.run_for(STEP_ASIDE_MS);
+        assert_eq!(world.registration().leader, B);
+        world.write(B, "last");
+        for _ in 0..10 {
+            assert_eq!(world.causes(A), [Cause::DeniedStore]);
+            world.run_for(1_000);
+        }
+        world.bucket.deny_writes(|_, _, _| false);
+        world.wait_for("the broker does not return", WAIT_MS, |world| world.causes(A).is_empty());
+        world.check_bucket();
+    }
+}
+
+#[test]
+fn uploads_that_are_denied_to_all_brokers_move_nothing() {
+    let rules: [fn(i32, &str, usize) -> bool; 2] = [|_, _, bytes| bytes > 0, |_, name, _| name.contains("/wal/")];
+    for rule in rules {
+        let mut world = diskless(DISKLESS);
+        let before = world.leadership();
+        world.bucket.deny_writes(rule);
+        world.begin(world.send(A, "waits"));
+        world.run_for(2 * STEP_ASIDE_MS);
+        assert_eq!((world.causes(A), world.causes(B)), (vec![Cause::DeniedStore], vec![Cause::DeniedStore]));
+        world.bucket.deny_writes(|_, _, _| false);
+        world.run_for(2 * STEP_ASIDE_MS);
+        assert_eq!((world.leadership(), world.causes(A), world.causes(B)), (before, vec![], vec![]));
+        assert_eq!(world.values(), ["first", "waits"]);
+    }
+}
