@@ -280,7 +280,7 @@ impl Driver {
         self.outputs.extend(out);
         match self.drain_outputs() {
             Ok(()) => self.disk.is_blocked = false,
-            Err(AppendFailure::Full(_)) if self.is_one_of_several_voters() => {
+            Err(AppendFailure::Full(_)) if !self.is_sole_voter() => {
                 self.disk.is_blocked = true;
                 self.deactivate();
                 self.requests.clear();
@@ -495,7 +495,10 @@ impl Driver {
 
     fn announce_controller(&self) {
         let leader = self.machine.leader_id().filter(|&id| id != self.parts.quorum.local_id());
-        let leader = leader.filter(|_| !self.disk.is_blocked && !self.machine.rejects_leader());
+        // A blocked observer keeps the leader that it knows. Its heartbeats and fitness reports continue, so the
+        // controller moves only what fitter replicas can take.
+        let is_blocked_voter = self.disk.is_blocked && self.machine.is_voter();
+        let leader = leader.filter(|_| !is_blocked_voter && !self.machine.rejects_leader());
         let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
         self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
             (Some(active), _) => ActiveController::Here(active.epoch),

@@ -1,8 +1,9 @@
 //! How the driver deals with a slow or full disk.
 //!
 //! Workers run fsyncs and write snapshots. A voter whose disk is full, or whose fsync hangs, resigns and does not
-//! stand. If the write that failed is an output of the state machine, the driver is also blocked: it holds the
-//! remaining outputs and drops all messages until that write succeeds. To its peers this is a paused process.
+//! stand. If the write that failed is an output of the state machine, the driver of a voter or an observer is blocked:
+//! it holds the remaining outputs and drops all messages until that write succeeds. To the quorum this is a paused
+//! process.
 
 use std::time::Duration;
 
@@ -69,11 +70,6 @@ impl Driver {
         self.machine.is_voter() && self.machine.voters().len() == 1
     }
 
-    /// Can another voter take this one's place?
-    pub(super) fn is_one_of_several_voters(&self) -> bool {
-        self.machine.is_voter() && !self.is_sole_voter()
-    }
-
     /// Carries out `Output::Sync`. A sole voter has no election to lose, so it saves the thread switch.
     pub(super) fn sync(&mut self, end_offset: Offset, epoch: LeaderEpoch) -> Result<Option<Input>, String> {
         let done = Input::LogSynced { end_offset, epoch };
@@ -118,7 +114,7 @@ impl Driver {
         self.report_writable()
     }
 
-    /// A write of one of several voters has failed for lack of space.
+    /// A write has failed for lack of space, and this node is not the sole voter.
     pub(super) fn disk_is_full(&mut self) -> Result<(), String> {
         self.disk.retry_at = Some(self.parts.clock.monotonic() + RETRY_INTERVAL);
         // The next round announces that the controller is not here.
@@ -137,9 +133,10 @@ impl Driver {
         }
         self.disk.is_writable = problem.is_none();
         let directory = self.log.path.display();
+        let effect = if self.machine.is_voter() { "does not lead the quorum" } else { "may have stale metadata" };
         match problem {
             Some(problem) => {
-                tracing::error!(target: "quorum", %directory, "{problem}. This node does not lead the quorum until it can write");
+                tracing::error!(target: "quorum", %directory, "{problem}. This node {effect} until it can write");
             }
             None => tracing::warn!(target: "quorum", %directory, "the metadata log can be written again"),
         }

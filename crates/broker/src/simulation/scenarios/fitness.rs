@@ -234,3 +234,32 @@ fn broker_without_reports_counts_as_fit() {
     world.run_for(STEP_ASIDE_MS);
     world.write(B, "after");
 }
+
+#[test]
+fn broker_that_cannot_write_its_metadata_log_steps_aside_and_returns() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    world.write(A, "before");
+    world.machine(A).simulated.set_full(true);
+    world.change_metadata();
+    world.run_for(3 * STEP_ASIDE_MS);
+    assert_eq!((world.registration().leader, world.causes(A)), (B, vec![Cause::FullDisk, Cause::StaleMetadata]));
+    assert!(world.machine(A).node().unwrap().fitness.has_fit_peer(), "the reports have stopped");
+    world.write(B, "after");
+    world.machine(A).simulated.set_full(false);
+    world.expect_return_of(A);
+    assert_eq!(world.values(), ["before", "after"]);
+}
+
+#[test]
+fn full_metadata_logs_of_all_brokers_move_nothing() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    let before = world.registration();
+    [A, B, C].into_iter().for_each(|broker| world.machine(broker).simulated.set_full(true));
+    world.change_metadata();
+    world.run_for(3 * STEP_ASIDE_MS);
+    assert_eq!(world.registration(), before);
+    [A, B, C].into_iter().for_each(|broker| world.machine(broker).simulated.set_full(false));
+    world.run_for(2 * STEP_ASIDE_MS);
+    assert_eq!((world.registration(), world.causes(A)), (before, vec![]));
+    world.write(A, "after");
+}
