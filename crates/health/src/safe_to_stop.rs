@@ -4,7 +4,7 @@ use types::NodeId;
 use vltava_client::Admin;
 
 use crate::finding::{Finding, Severity};
-use crate::snapshot::{Partition, Parts, Snapshot};
+use crate::snapshot::{DISKLESS, Partition, Parts, REMOTE_STORAGE, Snapshot};
 use crate::voters::{self, Voters, majority};
 use crate::{ReadError, Style};
 
@@ -39,13 +39,27 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     for voter in voters.members.iter_mut().filter(|it| is_unfit(it.id)) {
         voter.is_caught_up &= !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|it| it.cause.stops_node());
     }
+    let stays = |other: NodeId| other != id && snapshot.is_alive(other) && !is_unfit(other);
     // The size of the ISR after the stop, for the partitions whose ISR it shrinks.
     let remaining = |it: &Partition| {
-        let others = it.isr.iter().filter(|&&other| other != id && snapshot.is_alive(other) && !is_unfit(other));
+        let others = it.isr.iter().filter(|&&other| stays(other));
         (it.leader.is_some() && it.isr.contains(&id)).then(|| others.count())
     };
     let suffers = |it: &Partition| remaining(it).is_some_and(|count| count < it.min_isr);
     let is_unavoidable = |it: &Partition| it.needs_every_replica() && remaining(it) == Some(it.replicas.len() - 1);
+    let is_last_writer = |it: &Partition| {
+        remaining(it).is_some_and(|count| count > 0)
+            && !snapshot.is_denied_store(id)
+            && it.isr.iter().all(|&other| !stays(other) || snapshot.is_denied_store(other))
+    };
+    let no_writer = |severity, effect: &str, is_affected: &dyn Fn(&Partition) -> bool| {
+        Finding::new(severity, "last-store-writer", effect.to_owned())
+            .cause(format!("broker {id} has their only in-sync replica that can write to the object store"))
+            .remedy("first restore the other brokers' access to the store; `vltava store check` tests it")
+            .affecting(snapshot.select(|it| is_last_writer(it) && is_affected(it)))
+    };
+    let is_diskless = |it: &Partition| snapshot.has_enabled(it, DISKLESS);
+    let is_only_tiered = |it: &Partition| snapshot.has_enabled(it, REMOTE_STORAGE) && !is_diskless(it);
     let wait = "start the other brokers and wait until they are in sync; `vltava cluster health` names them";
     let partitions = [
         Finding::error("offline", "partitions would have no leader")
@@ -60,6 +74,8 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
             .cause("their replication factor is not greater than min.insync.replicas, so waiting does not help")
             .remedy(format!("add replicas, run `vltava cluster drain {id}`, or pass --accept-unavoidable"))
             .affecting(snapshot.select(is_unavoidable)),
+        no_writer(Severity::Error, "diskless partitions could not upload their records", &is_diskless),
+        no_writer(Severity::Warning, "tiered partitions would keep their segments on the disks", &is_only_tiered),
     ];
     let nodes = [
         unknown_node(snapshot, &voters, id),
@@ -127,6 +143,26 @@ mod tests {
         );
         snapshot.unfit.insert(3, vec![problem(Cause::DeniedStore)]);
         assert!(errors(&snapshot, &[true; 3], 1, Severity::Error).is_empty());
+    }
+
+    #[test]
+    fn the_last_replica_that_can_write_to_the_store_is_needed() {
+        use wire::fitness::{Cause, Problem, Stage};
+        let severity = |key: &str, denied: &[NodeId], id| {
+            let mut snapshot = Snapshot::example(3, &[(ALL, ALL, 2)]);
+            snapshot.topic_configs.insert("t".to_owned(), [(key.to_owned(), "true".to_owned())].into());
+            let (cause, stage) = (Cause::DeniedStore, Stage::Confirmed);
+            let problem = Problem { cause, stage, directory: types::Uuid::ZERO, path: "".into() };
+            snapshot.unfit.extend(denied.iter().map(|&id| (id, vec![problem.clone()])));
+            let found = findings(&snapshot, &Voters::example(&[true; 3]), id, Severity::Warning);
+            found.iter().find(|it| it.check == "last-store-writer").map(|it| it.severity)
+        };
+        assert_eq!(severity(DISKLESS, &[1, 2], 3), Some(Severity::Error));
+        assert_eq!(severity(REMOTE_STORAGE, &[1, 2], 3), Some(Severity::Warning));
+        assert_eq!(severity("preallocate", &[1, 2], 3), None);
+        assert_eq!(severity(DISKLESS, &[1, 2], 1), None);
+        assert_eq!(severity(DISKLESS, &[1], 3), None);
+        assert_eq!(severity(DISKLESS, ALL, 3), None);
     }
 
     #[test]

@@ -28,9 +28,11 @@ pub const THROTTLED_FOLLOWERS: &str = "follower.replication.throttled.replicas";
 pub const THROTTLE_LISTS: [&str; 2] = [THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
 /// The value of such a list that throttles every replica.
 pub const ALL_REPLICAS: &str = "*";
+/// The topic setting for diskless topics.
+pub(crate) const DISKLESS: &str = "diskless.enable";
 const MIN_ISR: &str = "min.insync.replicas";
 /// The topic settings that a snapshot keeps.
-const TOPIC_KEYS: [&str; 4] = [MIN_ISR, REMOTE_STORAGE, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
+const TOPIC_KEYS: [&str; 5] = [MIN_ISR, REMOTE_STORAGE, DISKLESS, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
 
 /// Whether a broker runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -263,6 +265,21 @@ impl Snapshot {
     /// Whether a hung or full disk or stale metadata keeps the node from replicating.
     pub fn cannot_replicate(&self, id: NodeId) -> bool {
         self.unfit.get(&id).into_iter().flatten().any(|it| it.cause != Cause::DeniedStore)
+    }
+
+    /// Whether the node's writes to the object store are failing now.
+    pub(crate) fn is_denied_store(&self, id: NodeId) -> bool {
+        self.unfit
+            .get(&id)
+            .into_iter()
+            .flatten()
+            .any(|it| it.cause == Cause::DeniedStore && it.stage == Stage::Confirmed)
+    }
+
+    /// Whether one of the settings that a snapshot keeps is true for the partition's topic.
+    pub(crate) fn has_enabled(&self, partition: &Partition, key: &str) -> bool {
+        let value = self.topic_configs.get(&*partition.key.topic).and_then(|configs| configs.get(key));
+        value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
     /// The brokers that run.
