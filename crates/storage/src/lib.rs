@@ -6,6 +6,7 @@
 //! .lock                               held by the process that uses the directory
 //! meta.properties                     which cluster, node and directory this is
 //! .kafka_cleanshutdown                everything was synced when the last process stopped
+//! vltava-boot                         the boot id of the machine when the logs were last recovered
 //! vltava-run                          the running broker process, and how far its logs reach at least
 //! recovery-point-offset-checkpoint    per partition: synced up to here
 //! replication-offset-checkpoint       per partition: high watermark
@@ -25,6 +26,8 @@
 //!     00000000000000000000.index      offset (relative) -> position, one entry per 4 KiB or so
 //!     00000000000000000000.timeindex  highest timestamp so far -> offset (relative)
 //!     00000000000000000000.txnindex   aborted transactions that end in this segment
+//!     00000000000000000000.txncrc.deleted
+//!                                     its length and checksum (ours; Kafka removes it)
 //!     00000000000000000123.snapshot   producers as of this offset
 //!     00000000000000000123.unsynced.deleted
 //!                                     what lies before this segment is not synced yet (ours; Kafka removes it)

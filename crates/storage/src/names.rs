@@ -6,6 +6,8 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const OFFSET_INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const TXN_INDEX: &str = "txnindex";
+/// See `segment/aborted_checksum.rs`.
+pub(crate) const TXN_CHECKSUM: &str = "txncrc.deleted";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
 /// A file that waits for its removal.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use batch::Batches;
 use storage::{GapLimits, Gaps, ScanFile, Verified};
 use types::Offset;
 
@@ -23,6 +24,13 @@ const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MIN_READ_COST: usize = 16 * 1024;
 /// How often a pass saves its position.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The intact batches that one check has read.
+#[derive(Default)]
+pub(super) struct Read {
+    bytes: usize,
+    has_markers: bool,
+}
 
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
     let bytes_per_second = scrubber.logs.settings.get_long("vltava.log.scan.bytes.per.second") as f64;
@@ -56,8 +64,16 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
             _ => 0,
         };
         let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
-        while let Some((next_offset, bytes)) = check(scrubber, &partition, offset..end, &mut gaps).await {
-            let cost = Duration::from_secs_f64(bytes.max(MIN_READ_COST) as f64 / bytes_per_second);
+        let mut has_markers = false;
+        while let Some((next_offset, read)) = check(scrubber, &partition, offset..end, &mut gaps).await {
+            has_markers |= read.has_markers;
+            let last = next_offset - 1;
+            let ends_segment = partition.log().segment_range(last).is_none_or(|it| it.end.min(end) == next_offset);
+            // A corrupt log has its transaction indexes checked in the pass after its repair.
+            if ends_segment && std::mem::take(&mut has_markers) && !partition.is_damaged() {
+                scrubber.with_log(&partition, move |log| log.check_txn_index(last)).await;
+            }
+            let cost = Duration::from_secs_f64(read.bytes.max(MIN_READ_COST) as f64 / bytes_per_second);
             (offset, duration) = (next_offset, duration + cost);
             if duration >= save_at {
                 scrubber.save(ScanFile::Position, BTreeMap::from([(name.clone(), offset)])).await;
@@ -70,14 +86,14 @@ async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
     duration
 }
 
-/// Checks the start of a range. Returns the next offset and the bytes read, or `None` if nothing is left to read.
+/// Checks the start of a range. Returns the next offset and what was read, or `None` if nothing is left to read.
 /// `gaps.known` rises over the inherited gaps that need no further comparison in this pass.
 pub(super) async fn check(
     scrubber: &Scrubber,
     partition: &Partition,
     range: Range<Offset>,
     gaps: &mut GapLimits,
-) -> Option<(Offset, usize)> {
+) -> Option<(Offset, Read)> {
     let mut range = Some(range.start.max(partition.local_start())..range.end).filter(|range| !range.is_empty())?;
     let is_inherited = (gaps.known..gaps.inherited).contains(&range.start);
     if range.start < gaps.known {
@@ -87,7 +103,8 @@ pub(super) async fn check(
     let (reason, next_offset) = match scrubber.read(partition, range.clone(), rule).await? {
         Verified::Intact { records, next_offset } => {
             scrubber.counts.scanned_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);
-            return Some((next_offset, records.len()));
+            let has_markers = Batches::stored(&records).map_while(Result::ok).any(|batch| batch.is_control());
+            return Some((next_offset, Read { bytes: records.len(), has_markers }));
         }
         Verified::Corrupt { reason, next_offset } => (reason, next_offset),
     };
@@ -95,22 +112,22 @@ pub(super) async fn check(
     let allowed = scrubber.read(partition, range.start..next_offset, Gaps::Allowed).await?;
     if matches!(allowed, Verified::Corrupt { .. }) {
         partition.note_corruption(segment.start, Gaps::Allowed, &reason);
-        return Some((next_offset, 0));
+        return Some((next_offset, Read::default()));
     }
     // The policy can change and compaction can run during a pass.
     gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
     if !is_inherited || range.start < gaps.known {
-        return Some((next_offset, 0));
+        return Some((next_offset, Read::default()));
     }
     let end = segment.end.min(partition.high_watermark()).max(next_offset);
     match scrubber.examine_gap(partition, range.start..end, gaps.inherited).await {
         Finding::Loss => {
             partition.note_corruption(segment.start, Gaps::Rejected, &reason);
-            Some((segment.end, 0))
+            Some((segment.end, Read::default()))
         }
         Finding::Unproven(end) => {
             gaps.known = end;
-            Some((next_offset, 0))
+            Some((next_offset, Read::default()))
         }
     }
 }

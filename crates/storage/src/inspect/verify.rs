@@ -10,7 +10,8 @@ use types::{Offset, TopicPartition};
 
 use super::{BatchFile, Damage, FileKind, Found, SmallFile, base_offset, read_small};
 use crate::format::index::{OFFSET_ENTRY_LENGTH, TIME_ENTRY_LENGTH};
-use crate::format::offset_checkpoint;
+use crate::format::{offset_checkpoint, txn_index};
+use crate::log::AbortReplay;
 use crate::names;
 
 /// What was found in a segment and in what belongs to it.
@@ -39,6 +40,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
     let mut file = BatchFile::open(disk, log)?;
     let length = file.len();
     let mut next = base_offset(log).unwrap_or(0);
+    let mut transactions = AbortReplay::default();
     while let Some(found) = file.next_found()? {
         progress(file.position(), length);
         let (position, bytes) = match found {
@@ -62,6 +64,9 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             wrong(format!("offset {} comes after {}", batch.base_offset(), next - 1));
             continue;
         }
+        if let Err(error) = transactions.apply(&batch) {
+            wrong(error.to_string());
+        }
         next = batch.next_offset();
         let first = report.offsets.map_or(batch.base_offset(), |(first, _)| first);
         report.offsets = Some((first, batch.last_offset()));
@@ -78,6 +83,16 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
         let path = log.with_extension(extension);
         if disk.exists(&path) {
             verify_index(disk, &path, kind, &by_last_offset, &mut report)?;
+        }
+    }
+    let path = log.with_extension(names::TXN_INDEX);
+    let content = if disk.exists(&path) { disk.read(&path)? } else { Vec::new() };
+    if let Ok(mut entries) = txn_index::decode(&content, base_offset(log).unwrap_or(0)) {
+        // A running broker may have appended more.
+        entries.retain(|entry| entry.last_offset < next);
+        if report.damages.is_empty() && !transactions.allows(&entries) {
+            let reason = "the index does not list the aborted transactions of the segment".to_owned();
+            report.damages.push((path, Damage { position: 0, reason }));
         }
     }
     Ok(report)

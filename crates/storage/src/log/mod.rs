@@ -9,6 +9,7 @@
 //! One writer at a time (`append`, `truncate`, `retention`), readers beside it (`read`, `timestamps`), syncs beside both
 //! (`sync`). `relocate` moves it to another log directory. `recovery` brings a directory into order before it is opened.
 
+mod abort_replay;
 mod admission;
 mod append;
 mod bookmarks;
@@ -42,6 +43,7 @@ mod tiered;
 mod timestamps;
 mod truncate;
 mod trusted;
+mod txn_index_check;
 mod verify;
 mod writer;
 
@@ -71,6 +73,7 @@ pub use timestamps::OffsetAndTimestamp;
 pub use truncate::Truncated;
 pub use verify::{Gaps, Verified};
 
+pub(crate) use abort_replay::AbortReplay;
 pub(crate) use discarded::CopySource;
 pub(crate) use gaps::is_gap_marker;
 pub(crate) use recovery::{Changes, Hints, load};

@@ -35,6 +35,7 @@ use super::state::{LogState, Mark};
 use super::swap;
 use super::tail::Tail;
 use super::trusted::{Trusted, trusted_part};
+use super::txn_index_check::repair_txn_indexes;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::format::logs_checkpoint::Summary;
@@ -96,6 +97,7 @@ pub(crate) fn load(
     if hints.changes == Changes::LastSegment {
         hints.recovery_point = synced.min(segments.last().map_or(0, |last| last.base_offset));
     }
+    repair_txn_indexes(home, &files, &segments, hints.recovery_point)?;
     let (epochs, file_epochs) = read_epochs(home, &segments)?;
     let epochs = with_earlier_epochs(epochs, &segments, hints.log_start)?;
     let (snapshots, end) = (snapshot_offsets(&files), hints.log_start);
@@ -426,7 +428,7 @@ impl Recovery<'_> {
         }
         // The latest first: whenever this is interrupted, what is left is a log.
         for later in self.segments.drain(index + 1..).rev() {
-            for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
+            for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
                 self.home.remove(&later.name(kind))?;
             }
         }
@@ -532,7 +534,7 @@ impl Recovery<'_> {
         let (partition, log_end) = (&self.home.partition, self.end);
         tracing::warn!(%partition, log_start, log_end, "the log end offset is below the log start offset; restarting the log at its start offset");
         for segment in self.segments.iter().rev() {
-            for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX] {
+            for kind in [names::LOG, names::OFFSET_INDEX, names::TIME_INDEX, names::TXN_INDEX, names::TXN_CHECKSUM] {
                 self.home.remove(&segment.name(kind))?;
             }
         }

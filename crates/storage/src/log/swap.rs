@@ -28,7 +28,7 @@ fn remove_leftovers(home: &Home, entries: &[Entry]) -> Result<bool, StorageError
     let mut has_changed = false;
     for entry in entries {
         let name = entry.name.as_str();
-        let others = [names::DELETED_CHECKPOINT, names::UNSYNCED];
+        let others = [names::DELETED_CHECKPOINT, names::UNSYNCED, names::TXN_CHECKSUM];
         let deleted =
             name.ends_with(names::DELETED) && !others.iter().any(|other| name.ends_with(other)) && !is_gap_marker(name);
         // A swap beside files that are not finished belongs to the same interrupted step.
@@ -98,7 +98,7 @@ fn remove_orphans(home: &Home, entries: &[Entry]) -> Result<bool, StorageError> 
         .collect();
     let mut has_changed = false;
     for entry in entries {
-        if let Some((offset, names::OFFSET_INDEX | names::TIME_INDEX | names::TXN_INDEX)) =
+        if let Some((offset, names::OFFSET_INDEX | names::TIME_INDEX | names::TXN_INDEX | names::TXN_CHECKSUM)) =
             names::parse_file_name(&entry.name)
             && !segments.contains(&offset)
         {

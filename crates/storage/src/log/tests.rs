@@ -17,6 +17,7 @@ mod repairs;
 mod slow_disk;
 mod tail;
 mod tiered;
+mod txn_indexes;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

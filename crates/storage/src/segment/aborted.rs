@@ -47,6 +47,7 @@ impl Segment {
         } else {
             self.home.write(&name, &txn_index::encode(&aborted), true)?;
         }
+        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut parts = self.parts.write();
         (parts.aborted, parts.aborted_unsynced, parts.aborted_unwritten) = (Some(aborted.into()), true, false);
         Ok(())

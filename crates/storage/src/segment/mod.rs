@@ -4,6 +4,7 @@
 //! them from their files. Files are opened at the first use and can be let go.
 
 mod aborted;
+mod aborted_checksum;
 mod checked;
 mod cleaned;
 mod health;
@@ -413,6 +414,7 @@ impl Segment {
         let kept = aborted.partition_point(|transaction| transaction.last_offset < offset);
         // As long as the batches may come back, what is known of their transactions must stay: recovery believes it below the recovery point.
         if kept < aborted.len() {
+            self.home.remove(&self.name(names::TXN_CHECKSUM))?;
             self.sync()?;
         }
         let (offsets, times) =
@@ -460,6 +462,7 @@ impl Segment {
     pub(crate) fn mark_deleted(&self, keeps_snapshot: bool) -> Result<Vec<String>, StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
+        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
         let mut marked = Vec::new();
         for kind in ALL_FILES.into_iter().filter(|&kind| kind != names::SNAPSHOT || !keeps_snapshot) {
             let name = self.name(kind);
@@ -479,6 +482,7 @@ impl Segment {
     pub(crate) fn remove_files(&self) -> Result<(), StorageError> {
         let mut parts = self.parts.write();
         parts.deleted = true;
+        self.home.remove(&self.name(names::TXN_CHECKSUM))?;
         ALL_FILES.into_iter().try_for_each(|kind| self.home.remove(&self.name(kind)))
     }
 
@@ -496,8 +500,10 @@ impl Segment {
     /// Fsyncs the aborted transactions if they have changed.
     pub(crate) fn sync_aborted(&self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.parts.write().aborted_unsynced) {
+            let flushed = self.unsynced_aborted().inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
             let synced = self.write_missing_aborted().and_then(|()| self.home.sync_file(&self.name(names::TXN_INDEX)));
             synced.inspect_err(|_| self.parts.write().aborted_unsynced = true)?;
+            self.write_aborted_checksum(&flushed)?;
         }
         Ok(())
     }

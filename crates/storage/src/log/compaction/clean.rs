@@ -129,6 +129,12 @@ struct Run<'a> {
 impl Run<'_> {
     fn go(mut self, replicated: Option<Offset>) -> Result<Cleaned, Halt> {
         let state = self.log.state.load();
+        // Without its entry in the index, an aborted record would replace the committed ones of its key for good.
+        for segment in state.segments.iter() {
+            if !segment.aborted_match_checksum()? {
+                self.log.restore_txn_index(segment.base_offset)?;
+            }
+        }
         let map = self.fill_map(&state)?;
         self.stats.map_utilization = map.utilization();
         let end = map.latest() + 1;

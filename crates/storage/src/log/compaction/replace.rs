@@ -64,11 +64,13 @@ impl Log {
         let segment = Arc::new(Segment::new(self.home.clone(), finished.base_offset, finished.size));
         self.publish(|state, _| {
             let mut segments = state.segments.to_vec();
-            segments.splice(first..first + old.len(), [segment]);
+            segments.splice(first..first + old.len(), [segment.clone()]);
             state.segments = segments.into();
             forget_places(state, old);
         });
         self.record_segments();
+        // The segment is in place, and the scan stores a checksum that is missing.
+        segment.record_aborted_checksum().or_else(|_| self.home.check())?;
         drop(writer);
         // An idle log has no further fsync that would include the line.
         self.home.health().run.sync();

@@ -119,11 +119,8 @@ fn full_disk_at_any_operation_of_a_run_costs_nothing_but_the_run() {
             bench.restart();
             assert_eq!(values(&bench), before, "{operation}");
             let left = |name: &String| [".deleted", ".cleaned", ".swap"].iter().any(|end| name.ends_with(end));
-            assert_eq!(
-                bench.names().into_iter().filter(|it| !crate::log::is_gap_marker(it)).find(left),
-                None,
-                "{operation}"
-            );
+            let stays = |name: &String| crate::log::is_gap_marker(name) || name.ends_with(crate::names::TXN_CHECKSUM);
+            assert_eq!(bench.names().into_iter().filter(|it| !stays(it)).find(left), None, "{operation}");
         }
         // Room was made: the next run does it.
         clean(&bench, None, 0, &OPTIONS).unwrap();

@@ -1,0 +1,112 @@
+//! Derives a segment's aborted transactions from its batches, and compares a `.txnindex` with them.
+
+use std::collections::BTreeMap;
+
+use batch::BatchView;
+use types::Offset;
+
+use super::group::end_marker;
+use crate::error::StorageError;
+use crate::format::txn_index::AbortedTransaction;
+
+/// The transactions at one position of a walk over batches.
+#[derive(Debug, Default)]
+pub(crate) struct AbortReplay {
+    /// By producer id.
+    producers: BTreeMap<i64, Seen>,
+    /// The first offset of each open transaction, by producer id.
+    open: BTreeMap<i64, Offset>,
+    /// By the offset of the marker.
+    aborts: BTreeMap<Offset, Abort>,
+}
+
+/// What the walk has seen of a producer.
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    last_marker: Option<Offset>,
+    /// The first record since that marker.
+    first_record: Option<Offset>,
+}
+
+#[derive(Debug)]
+struct Abort {
+    producer_id: i64,
+    before: Seen,
+    /// `None` if no transaction was open.
+    entry: Option<AbortedTransaction>,
+}
+
+impl AbortReplay {
+    /// Starts with these open transactions, given as first offset and producer id.
+    pub(crate) fn new(open: impl Iterator<Item = (Offset, i64)>) -> AbortReplay {
+        AbortReplay { open: open.map(|(offset, id)| (id, offset)).collect(), ..AbortReplay::default() }
+    }
+
+    /// Continues in the next segment.
+    pub(crate) fn next_segment(&mut self) {
+        self.producers.clear();
+        self.aborts.clear();
+    }
+
+    /// Applies the next batch, which has a valid CRC.
+    pub(crate) fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), StorageError> {
+        let (producer_id, offset) = (batch.producer_id(), batch.base_offset());
+        if !batch.has_producer_id() {
+            return Ok(());
+        }
+        if let Some((marker, _)) = end_marker(batch.header(), batch.body())? {
+            let seen = Seen { last_marker: Some(offset), first_record: None };
+            let before = self.producers.insert(producer_id, seen).unwrap_or_default();
+            let first_offset = self.open.remove(&producer_id).filter(|first| *first < offset);
+            if !marker.committed {
+                let last_stable_offset = self.open.values().copied().min().unwrap_or(offset + 1);
+                let entry = first_offset.map(|first_offset| AbortedTransaction {
+                    producer_id,
+                    first_offset,
+                    last_offset: offset,
+                    last_stable_offset,
+                });
+                self.aborts.insert(offset, Abort { producer_id, before, entry });
+            }
+        } else if batch.is_transactional() && !batch.is_control() {
+            self.open.entry(producer_id).or_insert(offset);
+            if batch.count() > 0 {
+                self.producers.entry(producer_id).or_default().first_record.get_or_insert(offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// The index of the segment.
+    pub(crate) fn entries(&self) -> Vec<AbortedTransaction> {
+        self.aborts.values().filter_map(|abort| abort.entry).collect()
+    }
+
+    /// Does the index cover each aborted record of the segment, and no other? This also holds after compaction, which
+    /// keeps the first offsets of transactions, and drops an entry before its marker.
+    pub(crate) fn allows(&self, index: &[AbortedTransaction]) -> bool {
+        let has_marker = |entry: &AbortedTransaction| {
+            self.aborts.get(&entry.last_offset).is_some_and(|abort| {
+                abort.producer_id == entry.producer_id
+                    && abort.before.last_marker.is_none_or(|marker| marker < entry.first_offset)
+                    && abort.before.first_record.is_none_or(|first| entry.first_offset <= first)
+            })
+        };
+        let is_listed = |marker: &Offset| index.binary_search_by_key(marker, |entry| entry.last_offset).is_ok();
+        index.iter().all(has_marker)
+            && self.aborts.iter().all(|(marker, abort)| abort.before.first_record.is_none() || is_listed(marker))
+    }
+
+    /// Is this the index of a segment that was not compacted? A lower last stable offset only makes a read look further.
+    pub(crate) fn equals(&self, index: &[AbortedTransaction]) -> bool {
+        let entries = self.entries();
+        let is_equal = |(found, entry): (&AbortedTransaction, &AbortedTransaction)| {
+            *found
+                == AbortedTransaction {
+                    last_stable_offset: found.last_stable_offset.min(entry.last_stable_offset),
+                    ..*entry
+                }
+        };
+        index.len() == entries.len() && index.iter().zip(&entries).all(is_equal)
+    }
+}

@@ -1,0 +1,153 @@
+//! Finds a lost or corrupt `.txnindex`, and rebuilds it from the batches. Without its entry, an aborted transaction
+//! counts as committed.
+//!
+//! Recovery and compaction compare the file with its checksum (`segment/aborted_checksum.rs`). The background scan
+//! compares it with the batches, which also covers the files of Apache Kafka and earlier versions.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use runtime::Entry;
+use types::Offset;
+
+use super::Log;
+use super::abort_replay::AbortReplay;
+use crate::error::StorageError;
+use crate::format::txn_index;
+use crate::names;
+use crate::producers::Producers;
+use crate::segment::{Home, Segment, Step, WholeBatches};
+
+/// Rebuilds the indexes that differ from their checksums, before recovery relies on their entries below the recovery
+/// point. `files` is the directory's listing, sorted by name.
+pub(super) fn repair_txn_indexes(
+    home: &Home,
+    files: &[Entry],
+    segments: &[Arc<Segment>],
+    synced: Offset,
+) -> Result<(), StorageError> {
+    for (index, segment) in segments.iter().enumerate() {
+        let name = segment.name(names::TXN_CHECKSUM);
+        if files.binary_search_by(|file| file.name.cmp(&name)).is_err() || segment.aborted_match_checksum()? {
+            continue;
+        }
+        let mut replay = replay_before(home, &segments[..=index])?;
+        let next = segments.get(index + 1).map_or(Offset::MAX, |next| next.base_offset);
+        let (end, broken) = walk(&mut replay, segment, segment.size(), next)?;
+        // Recovery deals with what lies above the recovery point.
+        if let Some(error) = broken.filter(|_| end < synced) {
+            return Err(error);
+        }
+        report(home, segment);
+        segment.set_aborted(replay.entries())?;
+        segment.record_aborted_checksum()?;
+    }
+    Ok(())
+}
+
+impl Log {
+    /// Reads the segment that holds this offset, and rebuilds its `.txnindex` if that does not fit the batches. Returns
+    /// true if it did. A log that is being compacted or moved is skipped.
+    pub fn check_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
+        let Some(_turn) = self.maintenance.try_lock() else { return Ok(false) };
+        self.restore_txn_index(offset)
+    }
+
+    /// The caller holds the maintenance lock.
+    pub(super) fn restore_txn_index(&self, offset: Offset) -> Result<bool, StorageError> {
+        let (state, truncations) = {
+            // A truncation counts itself and publishes the shorter log under this lock.
+            let _turn = self.sync_turn.lock();
+            (self.state.load(), self.truncations.load(Ordering::Acquire))
+        };
+        let Some(index) = state.floor(offset) else { return Ok(false) };
+        let segment = &state.segments[index];
+        let end = state.segments.get(index + 1).map_or(state.end.offset, |next| next.base_offset);
+        let walked =
+            |mut replay: AbortReplay| walk(&mut replay, segment, state.size_of(index), end)?.1.map_or(Ok(replay), Err);
+        let start = replay_at(&self.home, segment)?;
+        let has_start = start.is_some();
+        let mut replay = walked(start.unwrap_or_default())?;
+        let is_exact = has_start && self.gap_limits()?.known <= segment.base_offset;
+        let content = segment.read_beside(names::TXN_INDEX)?.unwrap_or_default();
+        let fits = txn_index::decode(&content, segment.base_offset).is_ok_and(|mut found| {
+            // Appends continue meanwhile.
+            found.retain(|entry| entry.last_offset < end);
+            if is_exact { replay.equals(&found) } else { replay.allows(&found) }
+        });
+        if fits && segment.aborted_match_checksum()? {
+            return segment.record_aborted_checksum().map(|()| false);
+        }
+        if !has_start {
+            replay = walked(replay_before(&self.home, &state.segments[..=index])?)?;
+        }
+        self.with_writer(|_| {
+            let is_current = self.state.peek(|now| now.segments.iter().any(|it| Arc::ptr_eq(it, segment)));
+            if !is_current || self.truncations.load(Ordering::Acquire) != truncations {
+                return Ok(false);
+            }
+            let mut entries = replay.entries();
+            let appended = end..self.segment_range(segment.base_offset).map_or(end, |range| range.end);
+            entries.extend(segment.readable_aborted()?.0.iter().filter(|entry| appended.contains(&entry.last_offset)));
+            report(&self.home, segment);
+            segment.set_aborted(entries)?;
+            segment.record_aborted_checksum().map(|()| true)
+        })
+    }
+}
+
+fn report(home: &Home, segment: &Segment) {
+    tracing::warn!(partition = %home.partition, segment = segment.base_offset, "rebuilding a missing or corrupt transaction index; check the disk");
+}
+
+/// The transactions that are open where a segment starts, if a snapshot has them.
+fn replay_at(home: &Home, segment: &Segment) -> Result<Option<AbortReplay>, StorageError> {
+    if segment.base_offset == 0 {
+        return Ok(Some(AbortReplay::default()));
+    }
+    let content = home.read_if_there(&segment.name(names::SNAPSHOT))?;
+    let producers = content.and_then(|it| Producers::from_snapshot(&it, segment.base_offset, usize::MAX).ok());
+    Ok(producers.map(|it| AbortReplay::new(it.open_transactions())))
+}
+
+/// The transactions that are open where the last of these segments starts, from the newest snapshot before it.
+fn replay_before(home: &Home, segments: &[Arc<Segment>]) -> Result<AbortReplay, StorageError> {
+    let (mut first, mut start) = (segments.len(), None);
+    while first > 0 && start.is_none() {
+        first -= 1;
+        start = replay_at(home, &segments[first])?;
+    }
+    let mut replay = start.unwrap_or_default();
+    for pair in segments[first..].windows(2) {
+        walk(&mut replay, &pair[0], pair[0].size(), pair[1].base_offset)?.1.map_or(Ok(()), Err)?;
+        replay.next_segment();
+    }
+    Ok(replay)
+}
+
+/// Applies the batches in the first `size` bytes, which end at or before `limit`. Returns the offset after the last
+/// intact one, and what is wrong behind it.
+fn walk(
+    replay: &mut AbortReplay,
+    segment: &Segment,
+    size: u64,
+    limit: Offset,
+) -> Result<(Offset, Option<StorageError>), StorageError> {
+    let mut batches = WholeBatches::new(segment.file()?, 0, size);
+    let mut end = segment.base_offset;
+    loop {
+        let (position, reason) = match batches.next().map_err(|error| segment.failed("read", error))? {
+            Step::Batch(_, batch)
+                if batch.crc_is_valid() && batch.base_offset() >= end && batch.last_offset() < limit =>
+            {
+                replay.apply(&batch)?;
+                end = batch.next_offset();
+                continue;
+            }
+            Step::Batch(position, _) => (position, "the batch has a wrong CRC or base offset".to_owned()),
+            Step::Broken(position, reason) => (position, reason),
+            Step::End => return Ok((end, None)),
+        };
+        return Ok((end, Some(segment.damaged(position, reason))));
+    }
+}

@@ -1,0 +1,71 @@
+//! `<base offset>.txncrc.deleted`: the length and the CRC of the flushed part of a segment's `.txnindex`. That file has
+//! no checksum, and a segment without aborted transactions does not have it, so nothing else shows its loss.
+//!
+//! The checksum needs no fsync: an unreadable one is ignored, and an outdated one only causes a rebuild. Apache Kafka and
+//! earlier versions do not maintain it, and the suffix makes them remove it.
+
+use std::sync::Arc;
+
+use super::Segment;
+use crate::error::StorageError;
+use crate::format::txn_index::{self, AbortedTransaction};
+use crate::names;
+
+fn line(content: &[u8]) -> String {
+    format!("{} {:08x}\n", content.len(), crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, content))
+}
+
+impl Segment {
+    /// Does `.txnindex` start with the bytes that the checksum describes? True if there is no checksum.
+    pub(crate) fn aborted_match_checksum(&self) -> Result<bool, StorageError> {
+        let stored = self.home.read_if_there(&self.name(names::TXN_CHECKSUM))?.unwrap_or_default();
+        let stored = String::from_utf8_lossy(&stored);
+        let length = stored.strip_suffix('\n').and_then(|it| it.split_once(' ')?.0.parse::<usize>().ok());
+        let Some(length) = length else { return Ok(true) };
+        let content = self.read_beside(names::TXN_INDEX)?.unwrap_or_default();
+        Ok(content.get(..length).is_some_and(|flushed| line(flushed) == stored))
+    }
+
+    /// Fsyncs the aborted transactions, which are known to be right, and stores their checksum.
+    pub(crate) fn record_aborted_checksum(&self) -> Result<(), StorageError> {
+        let aborted = self.aborted()?;
+        let name = self.name(names::TXN_CHECKSUM);
+        if aborted.is_empty() {
+            return self.home.remove(&name);
+        }
+        if self.home.read_if_there(&name)? == Some(line(&txn_index::encode(&aborted)).into_bytes()) {
+            return Ok(());
+        }
+        self.home.sync_file(&self.name(names::TXN_INDEX))?;
+        self.write_aborted_checksum(&aborted)
+    }
+
+    /// The entries that the next fsync covers. Empty if they were read from a file that may be corrupt, so that the
+    /// checksum keeps showing it.
+    pub(super) fn unsynced_aborted(&self) -> Result<Arc<[AbortedTransaction]>, StorageError> {
+        let (aborted, is_whole) = self.readable_aborted()?;
+        Ok(if is_whole && !aborted.is_empty() && self.aborted_match_checksum()? { aborted } else { Arc::new([]) })
+    }
+
+    /// Stores the checksum of these flushed entries, unless the index has changed otherwise than by appends.
+    pub(super) fn write_aborted_checksum(&self, flushed: &[AbortedTransaction]) -> Result<(), StorageError> {
+        let is_current = || {
+            let parts = self.parts.read();
+            !parts.deleted
+                && !parts.aborted_unwritten
+                && parts.aborted.as_ref().is_none_or(|it| it.starts_with(flushed))
+        };
+        if flushed.is_empty() || !is_current() {
+            return Ok(());
+        }
+        // Writers share the name of the temporary file.
+        let _writing = self.index_files.lock();
+        let name = self.name(names::TXN_CHECKSUM);
+        match self.home.write(&name, line(&txn_index::encode(flushed)).as_bytes(), false) {
+            Err(error) if error.is_full() => Ok(()),
+            // Appends are not locked out during the write, and so neither is a truncation.
+            Ok(()) if !is_current() => self.home.remove(&name),
+            written => written,
+        }
+    }
+}
