@@ -278,8 +278,9 @@ impl Directories {
         }
         tracing::error!(
             partition = %name, segment, directory = %directory.path().display(),
-            "a segment was removed, so the replica is fetched again when another one leads; to use the log as it is, \
-             delete vltava-missing-segments in the directory and vltava-gaps-* in the partition's, and restart"
+            "a segment was removed or the log start offset was changed, so the replica is fetched again when another \
+             one leads; to use the log as it is, delete vltava-missing-segments in the directory and vltava-gaps-* in \
+             the partition's, and restart"
         );
         directory.keep_offline(&log);
         let end = IncompleteEnd {

@@ -141,6 +141,9 @@ impl LogDirectory {
             let missing = self.find_missing_segment(partition, &expected, hints.log_start).or_else(|| {
                 self.find_missing_start(partition, run.as_ref()?.max_first_segment(partition), hints.log_start)
             });
+            // Only the summary has a checksum. A leader with too high a start would make its followers delete records.
+            let start = last.closed(partition).map(|closed| closed.summary.log_start);
+            let missing = missing.or(start.filter(|it| *it < hints.log_start && *partition.topic != *CLUSTER_METADATA));
             Some((partition.clone(), missing?))
         });
         let missing: Offsets = missing.collect();

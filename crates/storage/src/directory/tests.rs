@@ -372,3 +372,20 @@ fn recovery_keeps_a_copy_of_the_segments_behind_a_removed_one() {
     let [copy] = &directory.strays().unwrap()[..] else { panic!("the last segment has no copy") };
     assert_eq!(disk.read(&copy.path.join("00000000000000000002.log")).unwrap(), last);
 }
+
+#[test]
+fn log_start_that_rises_after_a_clean_stop_counts_as_missing_records() {
+    let disk = formatted();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::default());
+    (0..10).for_each(|_| append(&log, 1));
+    log.advance_high_watermark(10);
+    log.delete_records_before(1).unwrap();
+    directory.close(&[log], 5, 1).unwrap();
+    drop(directory);
+    disk.write_durably(Path::new("/d/log-start-offset-checkpoint"), b"0\n1\nt 0 9\n").unwrap();
+    let directory = open(&disk, "c", 1).unwrap();
+    directory.load(&|_| Arc::default(), 1).unwrap();
+    assert_eq!(Vec::from_iter(directory.missing_segments().unwrap()), [(TopicPartition::new("t", 0), 1)]);
+}

@@ -31,9 +31,11 @@ impl FileVersion {
     }
 }
 
+type CheckedRange = (FileVersion, Range<u64>);
+
 /// One range of file positions. Any write to the file ends its validity.
 #[derive(Debug, Default)]
-pub(crate) struct Checked(Mutex<Option<Box<(FileVersion, Range<u64>)>>>);
+pub(crate) struct Checked(Mutex<Option<Box<CheckedRange>>>);
 
 impl Checked {
     /// Were these batches checked, and also the one after them?
