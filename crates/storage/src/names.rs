@@ -36,6 +36,8 @@ pub(crate) const MISSING_SEGMENTS: &str = "vltava-missing-segments";
 pub(crate) const REPLACED_LOGS: &str = "vltava-replaced-logs";
 pub(crate) const BOOT: &str = "vltava-boot";
 pub(crate) const RUN: &str = "vltava-run";
+/// `vltava-run` after a failure of the directory. Only its lists of segments count.
+pub(crate) const FAILED_RUN: &str = "vltava-run-failed";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";

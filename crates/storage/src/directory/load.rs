@@ -132,15 +132,17 @@ impl LogDirectory {
         let sources =
             on_threads(threads, &partitions, |partition| self.source_of(partition, &last, closed_end(partition)));
         self.remove_stale_lines(&partitions, &sources, &last)?;
+        let failed_run = self.read_failed_run().filter(|_| last.mark.is_none());
+        let listed = run.as_ref().or(failed_run.as_ref());
         let missing = partitions.iter().zip(&sources).filter_map(|(partition, source)| {
             let Source::Files(hints) = source else { return None };
             let expected = match last.closed(partition) {
                 Some(closed) => closed.summary.segments.clone(),
-                None => run.as_ref()?.segments(partition, hints.recovery_point),
+                None => listed?.segments(partition, hints.recovery_point),
             };
-            let missing = self.find_missing_segment(partition, &expected, hints.log_start).or_else(|| {
-                self.find_missing_start(partition, run.as_ref()?.max_first_segment(partition), hints.log_start)
-            });
+            let missing = self
+                .find_missing_segment(partition, &expected, hints.log_start)
+                .or_else(|| self.find_missing_start(partition, listed?.max_first_segment(partition), hints.log_start));
             // Only the summary has a checksum. A leader with too high a start would make its followers delete records.
             let start = last.closed(partition).map(|closed| closed.summary.log_start);
             let missing = missing.or(start.filter(|it| *it < hints.log_start && *partition.topic != *CLUSTER_METADATA));
@@ -152,8 +154,8 @@ impl LogDirectory {
         self.remove(names::CLEAN_SHUTDOWN)?;
         self.remove(names::LOGS)?;
         // Recovery removes the signs of a loss, so the file must not outlive an interrupted start.
-        if self.disk.exists(&self.path.join(names::RUN)) {
-            self.remove(names::RUN)?;
+        for name in [names::RUN, names::FAILED_RUN].into_iter().filter(|name| self.disk.exists(&self.path.join(name))) {
+            self.remove(name)?;
         }
         self.disk.sync_dir(&self.path).map_err(|error| DirectoryError::io("sync", &self.path, error))?;
         let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;

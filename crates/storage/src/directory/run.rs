@@ -116,8 +116,17 @@ impl LogDirectory {
         self.health.run.sync();
     }
 
+    /// A failed write can lose what a power failure would.
+    pub(super) fn read_failed_run(&self) -> Option<RunFile> {
+        self.read_run_from(names::FAILED_RUN).map(|file| RunFile { is_same_boot: false, ..file })
+    }
+
     pub(super) fn read_run(&self) -> Option<RunFile> {
-        let path = self.path.join(names::RUN);
+        self.read_run_from(names::RUN)
+    }
+
+    fn read_run_from(&self, name: &str) -> Option<RunFile> {
+        let path = self.path.join(name);
         let (header, logs) = run_file::decode(&self.disk.read(&path).ok()?)?;
         let is_same_boot = header.boot_id.is_some() && header.boot_id == self.disk.boot_id();
         Some(RunFile { header, is_same_boot, logs, changed_ns: self.disk.changed_ns(&path).ok()? })

@@ -151,7 +151,7 @@ impl Health {
         self.failed.store(true, Ordering::Release);
         drop(reason);
         // After a failed write, the page cache may have dropped records.
-        self.run.discard();
+        self.run.abandon();
     }
 
     /// How much room there was at the last look.

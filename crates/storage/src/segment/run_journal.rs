@@ -68,6 +68,14 @@ impl RunJournal {
         }
     }
 
+    /// Discards the file of a failed directory, but keeps its lists of segments. The failure may be a removed one.
+    pub(crate) fn abandon(&self) {
+        if let Some(open) = &*self.open.lock() {
+            let _ = open.disk.rename(&open.path, &open.path.with_file_name(crate::names::FAILED_RUN));
+        }
+        self.discard();
+    }
+
     pub(crate) fn discard(&self) {
         if let Some(open) = self.open.lock().take() {
             // A failed disk may reject this too. The controller still compares the logs.

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
-    for is_removed in [false, true] {
+    for (is_removed, has_failed) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut bench = Bench::new(LogOptions { segment_bytes: 200, compact: true, ..LogOptions::default() });
         for key in 0..5 {
             let mut builder = BatchBuilder::new(0);
@@ -19,6 +19,9 @@ fn segment_that_is_removed_just_after_a_compaction_is_missed_after_a_kill() {
         assert!(bench.log().size() < size);
         if is_removed {
             bench.disk.remove_file(&bench.path(&names::file_name(2, names::LOG))).unwrap();
+        }
+        if has_failed {
+            bench.directory.as_ref().unwrap().fail(&"a file is not found");
         }
         assert!(bench.crash().is_empty());
         let missing = bench.directory.as_ref().unwrap().missing_segments().unwrap();
