@@ -50,7 +50,8 @@ async fn broker_set_to(disk: Disk, set: &[(&str, &str)]) -> TestBroker {
 fn rot(disk: &Disk, path: &Path) -> Vec<u8> {
     let mut content = disk.read(path).expect("the segment is there");
     let second = content.len() / 3;
-    content[second + MAGIC] ^= 0x40;
+    // Recovery would correct a single bit.
+    content[second + MAGIC] ^= 0x60;
     disk.write_durably(path, &content).expect("it can be written");
     content
 }

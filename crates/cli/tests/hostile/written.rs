@@ -37,7 +37,7 @@ impl Written {
 }
 
 fn is_derived(name: &str) -> bool {
-    ["index", ".snapshot", "-checkpoint", ".tmp"].iter().any(|ending| name.ends_with(ending))
+    ["index", ".snapshot", "-checkpoint", "deleted-offsets", ".tmp"].iter().any(|ending| name.ends_with(ending))
 }
 
 fn topic_of(path: &Path) -> String {

@@ -11,7 +11,7 @@ use super::{A, B, C, FOREVER_MS, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::clients::sharer::{self, DEAD_LETTERS, GROUP, GROUP_RESOURCE};
 use crate::simulation::clients::{admin, code};
 use crate::simulation::connection::Connection;
-use crate::simulation::integrity::{filled, flip};
+use crate::simulation::integrity::{bytes, filled, flip};
 use crate::simulation::script::Cut;
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
@@ -366,12 +366,16 @@ fn corrupt_batch_header_does_not_make_a_share_group_skip_records() {
     let (world, mut member) = (&mut world, Member::new("one", A));
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
+    let intact = bytes(world, A);
     for offset in 0..6 {
         // The base offset in both directions, the control and transactional flags, the last offset delta, the value.
         for bit in [7 * 8, 7 * 8 + 1, 7 * 8 + 2, 7 * 8 + 3, 22 * 8 + 5, 22 * 8 + 4, 26 * 8 + 2, bits - 16] {
             flip(world, A, 0, offset * bits + bit);
             assert_eq!(member.fetch_with(world, &[], |it| it.max_bytes = 1), "CORRUPT_MESSAGE", "{offset}, bit {bit}");
-            flip(world, A, 0, offset * bits + bit);
+            // The broker restores a base offset by itself.
+            if bytes(world, A) != intact {
+                flip(world, A, 0, offset * bits + bit);
+            }
         }
         assert_eq!(member.fetch_with(world, &[], |it| it.max_records = 1), format!("{offset}-{offset}#1"));
     }
