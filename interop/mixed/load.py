@@ -1,4 +1,4 @@
-"""The clients that run during a migration, and their history checker: crates/cli/tests/histories/migration.rs."""
+"""The clients that run during a migration, and their history checker: crates/cli/cli/tests/histories/migration.rs."""
 
 import json
 import os

@@ -1,7 +1,7 @@
 """Seeded schemas with values, which fastavro, protobuf and jsonschema encode and then judge.
 
 `generated.py FORMAT COUNT` prints one line of JSON for each schema, and reads one line with what Vltava has made of it.
-`crates/formats/tests/formats/generated.rs` is the other side. SEED selects other schemas.
+`crates/data/formats/tests/formats/generated.rs` is the other side. SEED selects other schemas.
 """
 # mypy: disable-error-code="import-not-found, import-untyped"
 

@@ -4,7 +4,7 @@
     VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs python3 interop/security/codes.py
 
 They are part of Vltava's own tests: who may ask for what (`crates/testkit/tests/rights`), and what becomes of input that means harm
-(`crates/cli/tests/hostile`), where a row says so if Kafka answers otherwise. The first is played on a node of Vltava with the same
+(`crates/cli/cli/tests/hostile`), where a row says so if Kafka answers otherwise. The first is played on a node of Vltava with the same
 server.properties as well.
 """
 

@@ -3,7 +3,7 @@
 
     VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/first_lines.py
 
-`crates/cli/tests/first_lines.rs` does the same with our own client.
+`crates/cli/cli/tests/first_lines.rs` does the same with our own client.
 """
 
 import contextlib

@@ -1,5 +1,5 @@
 // The Java side of the suites `streams` and `streams-speed`: `Application TOPOLOGY KEY=VALUE...` runs until SIGTERM.
-// crates/streams/examples/interop/topologies.rs has the same topologies in Rust.
+// crates/streams/streams/examples/interop/topologies.rs has the same topologies in Rust.
 
 import java.time.Duration;
 import java.util.Arrays;

@@ -13,7 +13,7 @@ from servers import QUICK_JVM, TIMEOUT_SECONDS, CheckError, Server
 from brokers import INTEROP, Cluster
 
 ROOT = INTEROP.parent
-SOURCE = ROOT / "crates/streams/examples/interop"
+SOURCE = ROOT / "crates/streams/streams/examples/interop"
 STREAMS_LIBS = INTEROP / ".cache/streams-4.3.1"
 MANIFEST = """\
 [package]

@@ -264,7 +264,7 @@ def print_growth(bench: Bench) -> None:
 def release_build() -> list[str]:
     if built := os.environ.get("STREAMS_PROGRAM"):
         return [built]
-    return package(INTEROP / ".cache/streams-package", f'path = "{ROOT / "crates/streams"}"', "release")
+    return package(INTEROP / ".cache/streams-package", f'path = "{ROOT / "crates/streams/streams"}"', "release")
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
-"""Runs one of the topologies in crates/streams/tests/vectors in the test driver, and prints its results.
+"""Runs one of the topologies in crates/streams/streams/tests/vectors in the test driver, and prints its results.
 
-    python python/examples/vectors.py crates/streams/tests/vectors/count.json [--expressions]
+    python python/examples/vectors.py crates/streams/streams/tests/vectors/count.json [--expressions]
 
 The file names a topology and lists input records as `[topic, key, value, timestamp]`. Each result is printed as
 `[topic, key, value, timestamp, cause]`, where `cause` is the index of the input record that produced it.

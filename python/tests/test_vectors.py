@@ -12,7 +12,7 @@ import pytest
 
 PYTHON = Path(__file__).resolve().parents[1]
 SCRIPT = PYTHON / "examples/vectors.py"
-VECTORS = sorted((PYTHON.parent / "crates/streams/tests/vectors").glob("*.json"))
+VECTORS = sorted((PYTHON.parent / "crates/streams/streams/tests/vectors").glob("*.json"))
 example = SimpleNamespace(**runpy.run_path(str(SCRIPT)))
 
 

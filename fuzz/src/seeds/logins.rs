@@ -74,7 +74,7 @@ pub fn jaas() -> Vec<Seed> {
 pub fn stores() -> Vec<Seed> {
     macro_rules! data {
         ($file:literal) => {
-            &include_bytes!(concat!("../../../crates/tls/tests/data/", $file))[..]
+            &include_bytes!(concat!("../../../crates/base/tls/tests/data/", $file))[..]
         };
     }
     let (certificate, key, old_key) =

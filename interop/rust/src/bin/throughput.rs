@@ -1,7 +1,7 @@
 //! Writes records as fast as librdkafka can, or reads them, and says how long it took:
 //! `throughput write|read HOST:PORT TOPIC RECORDS BYTES [KEY=VALUE …]`.
 //!
-//! The same program on this project's client is `crates/client/examples/throughput.rs`; `interop/speed/compare.py` runs both.
+//! The same program on this project's client is `crates/client/client/examples/throughput.rs`; `interop/speed/compare.py` runs both.
 
 use std::error::Error;
 use std::sync::Arc;

@@ -1,0 +1,292 @@
+//! librdkafka beside this project's client: the same work, written into the same history. Each client is a process of Python that does what it
+//! is told (`interop/histories/client.py`).
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use runtime::Random;
+use serde_json::{Value, json};
+use testkit::history::{Outcome, Recording};
+use tokio::runtime::Handle;
+use vltava_client::TopicPartition;
+
+use crate::histories::clients::{COPIERS, Clients, READERS};
+use crate::histories::load::Load;
+use crate::histories::{COPY, PARTITIONS, TOPIC};
+
+/// How many records a poll gives at most, and how many seconds it waits for the next.
+const MOST: usize = 200;
+const POLL: f64 = 0.2;
+
+/// The Python that has the client, once `interop/run` has installed it.
+pub fn python() -> Option<PathBuf> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../interop/.cache/python/bin/python");
+    let found = Command::new(&path).args(["-c", "import confluent_kafka"]).stderr(Stdio::null()).status();
+    found.is_ok_and(|status| status.success()).then_some(path)
+}
+
+/// A client of librdkafka.
+struct Client {
+    process: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+/// A call that did not succeed.
+struct Refused {
+    /// It may be made again.
+    again: bool,
+    /// The transaction has to be aborted.
+    abort: bool,
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        // One that has ended by itself needs no killing.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Client {
+    fn start(python: &Path) -> Client {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../interop/histories/client.py");
+        let started = Command::new(python).arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut process = started.expect("Python runs");
+        let answers = BufReader::new(process.stdout.take().expect("it is piped"));
+        Client { process, answers }
+    }
+
+    /// Ends a transaction; says how, and whether the producer can go on.
+    fn end(&mut self, mut recording: Recording, commits: bool) -> (Outcome, bool) {
+        let mut outcome = Outcome::Failed;
+        if commits {
+            recording.commits();
+            outcome = loop {
+                match self.call("commit", json!([])) {
+                    Ok(_) => break Outcome::Done,
+                    Err(Refused { again: true, .. }) => {}
+                    Err(Refused { abort: true, .. }) => break Outcome::Failed,
+                    Err(_) => break Outcome::Unknown,
+                }
+            };
+        }
+        let goes_on = match outcome {
+            Outcome::Done => true,
+            Outcome::Failed => self.call("abort", json!([])).is_ok(),
+            Outcome::Unknown => false,
+        };
+        recording.end(outcome);
+        (outcome, goes_on)
+    }
+
+    fn call(&mut self, name: &str, arguments: Value) -> Result<Value, Refused> {
+        match self.ask(name, arguments) {
+            Ok(mut answer) if answer.get("ok").is_some() => Ok(answer["ok"].take()),
+            Ok(answer) => Err(Refused { again: answer["again"] == true, abort: answer["abort"] == true }),
+            // It has ended itself, because the call took too long.
+            Err(_) => Err(Refused { again: false, abort: false }),
+        }
+    }
+
+    fn ask(&mut self, name: &str, arguments: Value) -> std::io::Result<Value> {
+        let commands = self.process.stdin.as_mut().expect("it is piped");
+        writeln!(commands, "{}", json!([name, arguments]))?;
+        let mut line = String::new();
+        self.answers.read_line(&mut line)?;
+        Ok(serde_json::from_str(&line)?)
+    }
+}
+
+/// What one client does, on a thread that may wait.
+pub struct Work {
+    pub clients: Clients,
+    pub load: Load,
+    pub random: Random,
+    pub python: PathBuf,
+}
+
+/// What a poll gave.
+struct Polled {
+    /// Partition, offset and value of each record since partitions last came or went. What came before is read again, by whoever has its partition now.
+    records: Vec<(i32, i64, u64)>,
+    /// Where the partitions ended that are the consumer's, if it has come to their ends.
+    ended: Vec<(i32, Option<i64>)>,
+}
+
+impl Work {
+    /// Writes several records at a time.
+    pub fn write(self) {
+        while !self.load.is_over() {
+            let Some(mut client) = self.producer(&[("enable.idempotence", "true")]) else { continue };
+            let process = self.clients.recorder.process();
+            while !self.load.is_over() {
+                let mut recording = self.clients.recorder.begin(process);
+                let sources = vec![None; 1 + (self.random.next_u64() % 8) as usize];
+                if !self.send(&mut client, &mut recording, TOPIC, &sources) {
+                    break;
+                }
+                recording.end(Outcome::Done);
+                std::thread::sleep(self.clients.pause);
+            }
+        }
+    }
+
+    /// Writes in transactions, and aborts some of them.
+    pub fn transact(self, id: &str) {
+        while !self.load.is_given_up() {
+            // The last one ends what the one before may have left open.
+            let Some(mut client) = self.producer(&[("transactional.id", id)]) else { continue };
+            if self.load.is_over() {
+                return;
+            }
+            let process = self.clients.recorder.process();
+            while !self.load.is_over() {
+                let mut recording = self.clients.recorder.begin(process);
+                if client.call("begin", json!([])).is_err() {
+                    break;
+                }
+                let sources = vec![None; 1 + (self.random.next_u64() % 5) as usize];
+                let sent = self.send(&mut client, &mut recording, TOPIC, &sources);
+                std::thread::sleep(self.clients.pause);
+                if !client.end(recording, sent && !self.random.next_u64().is_multiple_of(4)).1 {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Reads as one of the group.
+    pub fn share(self) {
+        while !self.load.is_over() {
+            let mut client = self.consumer(READERS);
+            let process = self.clients.recorder.process();
+            while !self.load.is_over() {
+                let mut recording = self.clients.recorder.begin(process);
+                if self.poll(&mut client, &mut recording).is_none() {
+                    break;
+                }
+                recording.end(Outcome::Done);
+            }
+            // Others get its partitions at once, or after its session.
+            let _ = client.call("close", json!([]));
+        }
+    }
+
+    /// Copies every record once, together with the other copiers: the offsets go with the copies.
+    pub fn copy(self, id: &str) {
+        while !self.load.is_given_up() {
+            let mut client = self.consumer(COPIERS);
+            let config = self.config(&[("transactional.id", id)]);
+            let mut all = false;
+            let mut goes_on = client.call("producer", json!([config])).is_ok();
+            let process = self.clients.recorder.process();
+            while goes_on && !all && !self.load.is_given_up() {
+                let mut recording = self.clients.recorder.begin(process);
+                let Some(polled) = self.poll(&mut client, &mut recording) else { break };
+                if polled.records.is_empty() {
+                    recording.end(Outcome::Done);
+                    all = self.is_all(&polled.ended);
+                    continue;
+                }
+                let sources: Vec<Option<u64>> = polled.records.iter().map(|(.., value)| Some(*value)).collect();
+                let read: BTreeMap<i32, i64> =
+                    polled.records.iter().map(|(number, offset, _)| (*number, offset + 1)).collect();
+                let read: Vec<(i32, i64)> = read.into_iter().collect();
+                let sent = client.call("begin", json!([])).is_ok()
+                    && self.send(&mut client, &mut recording, COPY, &sources)
+                    && client.call("send_offsets", json!([TOPIC, read])).is_ok();
+                // After a failure the consumer is ahead of what is committed: both begin anew.
+                goes_on = client.end(recording, sent) == (Outcome::Done, true);
+                self.load.note_progress(if goes_on { sources.len() } else { 0 });
+            }
+            let _ = client.call("close", json!([]));
+            if all {
+                return;
+            }
+        }
+    }
+
+    /// Does nothing more come, and are these the ends of partitions?
+    fn is_all(&self, ended: &[(i32, Option<i64>)]) -> bool {
+        if !self.load.has_all() || ended.is_empty() {
+            return false;
+        }
+        let ends = Handle::current().block_on(self.clients.ends(&[TOPIC]));
+        let is_end = |(number, offset): &(i32, Option<i64>)| {
+            let end = ends.as_ref().and_then(|ends| ends.get(&TopicPartition::new(TOPIC, *number)).copied());
+            end.is_some_and(|end| end == 0 || *offset >= Some(end))
+        };
+        ended.iter().all(is_end)
+    }
+
+    fn config(&self, more: &[(&str, &str)]) -> Value {
+        let mut config =
+            json!({ "bootstrap.servers": self.clients.servers(), "reconnect.backoff.max.ms": 500, "log_level": 0 });
+        more.iter().for_each(|(key, value)| config[key] = json!(value));
+        config
+    }
+
+    fn producer(&self, more: &[(&str, &str)]) -> Option<Client> {
+        let mut client = Client::start(&self.python);
+        client.call("producer", json!([self.config(more)])).is_ok().then_some(client)
+    }
+
+    fn consumer(&self, group: &str) -> Client {
+        let mut client = Client::start(&self.python);
+        let config = self.config(&[
+            ("group.id", group),
+            ("session.timeout.ms", "6000"),
+            ("heartbeat.interval.ms", "1000"),
+            ("auto.offset.reset", "earliest"),
+            ("enable.auto.commit", if group == COPIERS { "false" } else { "true" }),
+            ("auto.commit.interval.ms", "300"),
+            ("enable.partition.eof", "true"),
+        ]);
+        client.call("consumer", json!([config, TOPIC])).map_err(drop).expect("a consumer can be made");
+        client
+    }
+
+    /// Writes a record for each source to a partition that is drawn; true where all of them are known to be there.
+    fn send(&self, client: &mut Client, recording: &mut Recording, topic: &str, sources: &[Option<u64>]) -> bool {
+        let (mut steps, mut records) = (Vec::new(), Vec::new());
+        for source in sources {
+            let partition = (self.random.next_u64() % PARTITIONS as u64) as i32;
+            let value = self.clients.recorder.value();
+            steps.push(recording.send((topic.to_owned(), partition), value));
+            records.push(json!([partition, source.map(|source| source.to_string()), value.to_string()]));
+        }
+        let Ok(offsets) = client.call("write", json!([topic, records])) else { return false };
+        let offsets = steps.iter().enumerate().map(|(place, step)| (*step, offsets[place].as_i64()));
+        offsets.fold(true, |all, (step, offset)| {
+            recording.written(step, offset);
+            all && offset.is_some()
+        })
+    }
+
+    /// `None` where the consumer is of no more use.
+    fn poll(&self, client: &mut Client, recording: &mut Recording) -> Option<Polled> {
+        let answer = client.call("poll", json!([MOST, POLL])).ok()?;
+        let mut records = Vec::new();
+        let note = |recording: &mut Recording, records: &[(i32, i64, u64)]| {
+            let placed = records.iter().map(|(number, offset, value)| ((TOPIC.to_owned(), *number), *offset, *value));
+            recording.polled(placed.collect());
+        };
+        for record in answer["seen"].as_array().expect("a list") {
+            match (record[0].as_i64(), record[1].as_i64(), record[2].as_str()) {
+                (Some(number), Some(offset), Some(value)) => {
+                    records.push((number as i32, offset, value.parse().expect("every value is a number")));
+                }
+                _ => {
+                    note(recording, &std::mem::take(&mut records));
+                    recording.moved();
+                }
+            }
+        }
+        note(recording, &records);
+        let ended = answer["ended"].as_array().expect("a list").iter();
+        let ended = ended.map(|it| (it[0].as_i64().expect("a number") as i32, it[1].as_i64())).collect();
+        Some(Polled { records, ended })
+    }
+}
