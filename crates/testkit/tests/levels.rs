@@ -2,12 +2,12 @@
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime"]),
-    (1, &["wire", "batch", "config", "observe", "machine"]),
+    (1, &["wire", "batch", "config", "observe", "machine", "tasks"]),
     (2, &["records", "security", "tls", "http-client", "streams-plan"]),
     (
         3,
@@ -27,12 +27,13 @@ const LEVELS: &[(u8, &[&str])] = &[
     ),
     (4, &["client", "http"]),
     (5, &["formats", "access", "health"]),
-    (6, &["broker", "streams", "registry", "connect-api", "planner"]),
-    (7, &["connect", "connectors", "console"]),
-    (8, &["testkit", "terminal"]),
-    (9, &["commands", "node"]),
-    (10, &["kafka-tools"]),
-    (11, &["cli"]),
+    (6, &["replicas", "streams", "registry", "connect-api", "planner"]),
+    (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connectors", "console"]),
+    (8, &["broker"]),
+    (9, &["testkit", "terminal"]),
+    (10, &["commands", "node"]),
+    (11, &["kafka-tools"]),
+    (12, &["cli"]),
 ];
 
 /// Decisions are pure: these crates may not see the operating system's crate.
@@ -72,19 +73,44 @@ fn dependencies(manifest: &Path) -> Vec<String> {
     found
 }
 
+/// Services and libraries reach the cluster through `client` only, so they also run against Apache Kafka.
+const CLIENT_PRODUCTS: &[&str] = &["client", "connect", "data", "services", "streams"];
+/// The crates that run a node. They are the only ones that these products must not see.
+const NODE_CRATES: &[&str] =
+    &["broker", "controller", "coordinators", "mirrors", "object-storage", "replicas", "tasks"];
+/// A larger crate compiles for minutes on one core.
+const MAX_PRODUCT_LINES: usize = 27_000;
+
+fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path())
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).expect("a plain name")
+}
+
+/// The folder of every crate by its name: `crates/<product>/<name>`, and `crates/testkit`.
+fn crates() -> BTreeMap<String, PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crates' folder");
+    let folders = list(root).flat_map(|product| list(&product).chain([product]));
+    folders.filter(|it| it.join("Cargo.toml").exists()).map(|it| (name_of(&it).to_owned(), it)).collect()
+}
+
+/// The Rust files at or below a path.
+fn sources(path: &Path) -> Vec<PathBuf> {
+    match path.extension() {
+        Some(extension) if extension == "rs" => vec![path.to_owned()],
+        _ => list(path).flat_map(|it| sources(&it)).collect(),
+    }
+}
+
 #[test]
 fn every_crate_depends_on_lower_levels_only() {
     let levels: BTreeMap<&str, u8> =
         LEVELS.iter().flat_map(|(level, names)| names.iter().map(|name| (*name, *level))).collect();
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut seen = 0;
-    for entry in std::fs::read_dir(crates).expect("the crates' folder") {
-        let path = entry.expect("an entry").path();
-        if !path.join("Cargo.toml").exists() {
-            continue;
-        }
-        let name = path.file_name().and_then(|name| name.to_str()).expect("a plain name").to_owned();
+    for (name, path) in crates() {
         let level = *levels.get(name.as_str()).unwrap_or_else(|| panic!("{name} has no level"));
+        let product = name_of(path.parent().expect("a product's folder"));
         for dependency in dependencies(&path.join("Cargo.toml")) {
             if let Some(&lower) = levels.get(dependency.as_str()) {
                 assert!(lower < level, "{name} (level {level}) depends on {dependency} (level {lower})");
@@ -94,20 +120,33 @@ fn every_crate_depends_on_lower_levels_only() {
                 !(pure && matches!(dependency.as_str(), "runtime" | "tokio")),
                 "{name} is pure, yet depends on {dependency}"
             );
+            assert!(
+                !(CLIENT_PRODUCTS.contains(&product) && NODE_CRATES.contains(&dependency.as_str())),
+                "{name} is a client of the cluster, yet depends on {dependency}"
+            );
         }
-        seen += 1;
     }
-    assert_eq!(seen, levels.len());
+    assert_eq!(crates().len(), levels.len());
+}
+
+#[test]
+fn no_crate_has_too_much_product_code() {
+    let is_test = |path: &Path| path.iter().any(|it| it == "simulation" || it.to_string_lossy().contains("tests"));
+    for (name, folder) in crates() {
+        let files = sources(&folder.join("src"));
+        let product = files.iter().filter(|it| !is_test(it.strip_prefix(&folder).expect("a file of the crate")));
+        let lines: usize = product.map(|it| without_tests(it).lines().count()).sum();
+        assert!(lines <= MAX_PRODUCT_LINES, "{name} has {lines} lines of product code; split it");
+    }
 }
 
 /// With `autotests = false`, cargo silently ignores a file that `tests/main.rs` does not declare.
 #[test]
 fn each_crate_has_one_test_binary_with_all_its_test_files() {
-    let list = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path());
     let is_source = |path: &Path| {
         path.extension().is_some_and(|it| it == "rs") || ["mod.rs", "main.rs"].iter().any(|it| path.join(it).exists())
     };
-    for tests in list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).map(|folder| folder.join("tests")) {
+    for tests in crates().into_values().map(|folder| folder.join("tests")) {
         let sources: Vec<_> = list(&tests).filter(|path| is_source(path) && !path.ends_with("main.rs")).collect();
         let Ok(main) = std::fs::read_to_string(tests.join("main.rs")) else {
             assert!(sources.len() <= 1, "make these modules of one binary: {sources:?}");
@@ -123,18 +162,22 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 /// The top-level modules of a crate, from the lowest layer up. A module imports only from the layers before its own.
 type Layers = &'static [&'static [&'static str]];
 
+const REPLICAS: Layers = &[
+    &["checkpoint", "coordinator_key", "format_scram", "live_config", "memory", "metrics", "pace", "quotas"],
+    &["cluster", "format", "partition"],
+    &["peers", "directories", "fetch_sessions"],
+    &["controller_link", "log_manager"],
+    &["fetchers", "isr", "moves", "producer_ids", "scrub", "topic_client"],
+    &["compaction"],
+];
+
+const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
+const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"]];
+const OBJECT_STORAGE: Layers = &[&["catalog_topic"], &["remote"], &["tier", "wal"]];
+
 const BROKER: Layers = &[
-    &["tasks", "format_scram", "live_config", "memory", "metrics", "pace", "authentication", "authorization", "quotas"],
-    &["cluster", "partition"],
-    &["activity", "peers", "directories", "fetch_sessions", "telemetry"],
-    &["kraft", "log_manager"],
-    &["controller_link", "detector", "fitness", "format"],
-    &["topic_client"],
-    &["remote"],
-    &["coordinator", "fetchers", "isr", "moves", "producer_ids"],
-    &["wal"],
-    &["mirrors"],
-    &["compaction", "publish", "scrub", "share_partitions", "tier"],
+    &["authentication", "authorization", "telemetry"],
+    &["activity", "config_rules", "publish"],
     &["node"],
     &["request", "gauges", "http"],
     &["api"],
@@ -144,9 +187,16 @@ const BROKER: Layers = &[
 ];
 
 #[test]
-fn broker_modules_import_from_lower_layers_only() {
-    // In test builds, `tasks` runs on the simulation's executor.
-    assert_eq!(layer_violations("broker", BROKER), ["tasks imports simulation"]);
+fn server_modules_import_from_lower_layers_only() {
+    for (name, layers) in [
+        ("replicas", REPLICAS),
+        ("controller", CONTROLLER),
+        ("coordinators", COORDINATORS),
+        ("object-storage", OBJECT_STORAGE),
+        ("broker", BROKER),
+    ] {
+        assert_eq!(layer_violations(name, layers), [""; 0], "{name}");
+    }
 }
 
 const CONNECT: Layers = &[
@@ -229,9 +279,6 @@ fn client_modules_import_from_lower_layers_only() {
 
 #[test]
 fn only_http_client_builds_http_clients_and_reads_their_bodies() {
-    let list = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path());
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut paths: Vec<_> = list(&crates).map(|folder| folder.join("src")).collect();
     let calls = [
         "Client::builder(",
         "Client::new()",
@@ -242,19 +289,18 @@ fn only_http_client_builds_http_clients_and_reads_their_bodies() {
         ".text().await",
     ];
     let mut found = Vec::new();
-    while let Some(path) = paths.pop() {
-        paths.extend(list(&path));
-        let text = if path.extension().is_some_and(|it| it == "rs") { code(&path) } else { continue };
+    for path in crates().values().flat_map(|folder| sources(&folder.join("src"))) {
+        let text = code(&path);
         if text.contains("reqwest") && calls.iter().any(|call| text.contains(call)) {
             found.push(path);
         }
     }
-    assert_eq!(found, [crates.join("http-client/src/lib.rs")]);
+    assert_eq!(found, [crates()["http-client"].join("src/lib.rs")]);
 }
 
-/// The imports of the crate in `crates/<folder>` that do not lead to a lower layer, and the errors of the table itself.
-fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join("src");
+/// The imports of a crate that do not lead to a lower layer, and the errors of the table itself.
+fn layer_violations(name: &str, layers: Layers) -> Vec<String> {
+    let sources = crates()[name].join("src");
     let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let root = code(&sources.join("lib.rs"));
     let exported = root_imports(&root);
@@ -286,10 +332,15 @@ fn layer_violations(folder: &str, layers: Layers) -> Vec<String> {
     wrong.into_iter().collect()
 }
 
+fn without_tests(path: &Path) -> String {
+    let text = std::fs::read_to_string(path).expect("a source file");
+    text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
+}
+
 /// A source file without its comment lines and its tests.
 fn code(path: &Path) -> String {
-    let text = std::fs::read_to_string(path).expect("a source file");
-    let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines();
+    let text = without_tests(path);
+    let lines = text.lines();
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 

@@ -2,6 +2,14 @@
 
 use std::borrow::Cow;
 
+/// Clients choose ids and names. This many characters of each are kept.
+const MAX_CHARS: usize = 255;
+
+/// The start of an id or a name, for a log line or a report.
+pub fn shortened(text: &str) -> &str {
+    text.char_indices().nth(MAX_CHARS).map_or(text, |(end, _)| &text[..end])
+}
+
 /// True for characters that move the cursor, start a line or reorder the text around them.
 pub fn is_unsafe(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

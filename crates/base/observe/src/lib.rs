@@ -7,6 +7,7 @@
 mod counter;
 pub mod escape;
 mod log;
+mod logger_names;
 mod metrics;
 mod recent;
 mod seldom;

@@ -1,7 +1,7 @@
 //! Logs: fields, not prose; one line an event, on standard error. Levels can be changed while the program runs.
 //!
 //! A logger is a part of the program: its name is that of a crate, or a path inside one (`broker::cluster`). `root` stands for all
-//! that have no level of their own.
+//! that have no level of their own. The broker's crates share the logger `broker` (`logger_names.rs`).
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -16,6 +16,7 @@ use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 use crate::escape::visible;
+use crate::logger_names::{LoggerNames, targets_of};
 
 /// The logger of everything that has no level of its own.
 pub const ROOT: &str = "root";
@@ -117,7 +118,9 @@ impl Default for Levels {
 
 impl Levels {
     fn targets(&self) -> Targets {
-        Targets::new().with_default(self.root).with_targets(self.own.iter().map(|(name, level)| (name.clone(), *level)))
+        // A name comes before its extensions, so the longest one sets the level of a target last.
+        let own = self.own.iter().flat_map(|(name, level)| targets_of(name).map(|target| (target, *level)));
+        Targets::new().with_default(self.root).with_targets(own)
     }
 
     fn level(&self, name: &str) -> LevelFilter {
@@ -159,9 +162,11 @@ impl Loggers {
         let own: BTreeMap<_, _> = parsed.iter().map(|(name, level)| (name.to_owned(), level)).collect();
         let levels = Levels { root: parsed.default_level().unwrap_or(LevelFilter::OFF), own };
         let (layer, handle) = reload::Layer::new(levels.targets());
-        let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
+        let has_colors = std::io::stderr().is_terminal();
+        let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(has_colors);
         // A line that cannot be written would be complained of on the same standard error, and a failure there is a panic.
-        let lines = lines.log_internal_errors(false).fmt_fields(VisibleFields);
+        let lines =
+            lines.log_internal_errors(false).fmt_fields(VisibleFields).event_format(LoggerNames::new(has_colors));
         tracing_subscriber::registry().with(layer).with(lines).try_init()?;
         Ok(Loggers(Arc::new(Inner { levels: Mutex::new(levels), filter: Some(handle) })))
     }

@@ -17,6 +17,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use runtime::Port;
+use tasks::Group;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,6 @@ use tokio_util::task::AbortOnDropHandle;
 use wire::fitness::Cause;
 
 use crate::node::Node;
-use crate::tasks::{self, Group};
 
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use metadata::image::QuotaKey;
 use net::{Answer, ConnectionInfo, Entrance, PeerBudgets, Reply, Segment, Service};
 use observe::Seldom;
+use replicas::metrics::Traffic;
+use replicas::peers::SOFTWARE_NAME;
+use replicas::quotas::Place;
 use security::{Operation, Resource};
 use wire::ApiKey;
 
 use crate::api;
 use crate::authentication::{Authentication, Door, Heard};
-use crate::metrics::Traffic;
-use crate::peers::SOFTWARE_NAME;
-use crate::quotas::Place;
 use crate::request::{Context, NodeRefs, Session};
 
 /// How long a node that closed a connection has to open another before it counts as gone. Vltava dials again at once.

@@ -16,11 +16,9 @@ pub(crate) use rates::{Rates, SAMPLE_INTERVAL_MS};
 
 use std::sync::Arc;
 
+pub(crate) use observe::escape::shortened;
 use runtime::Clock;
 use types::TimestampMs;
-
-/// Clients choose ids and names. This many characters of each are kept.
-const MAX_CHARS: usize = 255;
 
 /// The recent activity of a node.
 #[derive(Debug)]
@@ -37,9 +35,4 @@ impl RecentActivity {
         let (clients, denials, census) = Default::default();
         RecentActivity { started_ms: clock.now_ms(), rates: Rates::new(clock.clone()), clients, denials, census }
     }
-}
-
-/// The first [`MAX_CHARS`] characters.
-pub(crate) fn shortened(text: &str) -> &str {
-    text.char_indices().nth(MAX_CHARS).map_or(text, |(end, _)| &text[..end])
 }

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use observe::Summary;
 use parking_lot::Mutex;
+use replicas::metrics::{Requests, TopicCounts};
+use replicas::partition::Partitions;
 use runtime::Clock;
 use types::{TimestampMs, Uuid};
 use wire::describe_activity_response::Sample;
-
-use crate::metrics::{Requests, TopicCounts};
-use crate::partition::Partitions;
 
 pub(crate) const SAMPLE_INTERVAL_MS: TimestampMs = 10_000;
 /// One hour.
@@ -147,7 +146,7 @@ mod tests {
     use wire::ApiKey;
 
     use super::*;
-    use crate::metrics::Answered;
+    use replicas::metrics::Answered;
 
     const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
 
@@ -163,8 +162,8 @@ mod tests {
         };
         partitions.elsewhere().bytes_in.add(500);
         let took = Duration::from_micros(3);
-        requests
-            .answered(ApiKey::Produce, &Answered { version: 9, bytes: 1, took, worked: None, pause: Duration::ZERO });
+        let answered = Answered { version: 9, bytes: 1, took, worked: None, pause: Duration::ZERO };
+        requests.answered_to(false, ApiKey::Produce.code(), &answered);
         next();
         let rows: Vec<_> = next().iter().map(|it| (it.at_ms, it.bytes_in_per_sec, it.produce_p99_micros)).collect();
         assert_eq!(rows, [(10_000, 50.0, 3), (20_000, 0.0, -1)]);

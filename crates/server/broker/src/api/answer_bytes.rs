@@ -4,10 +4,10 @@
 use std::any::Any;
 
 use metadata::ClusterImage;
+use replicas::memory::NAMED_BYTES;
 use wire::{ApiKey, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;
-use crate::memory::NAMED_BYTES;
 use crate::node::Node;
 
 /// About what it takes to tell all settings of one topic or group.

@@ -6,14 +6,13 @@ use std::task::Poll;
 
 use net::{Answer, Reply};
 use observe::Seldom;
+use replicas::memory::NAMED_BYTES;
 use wire::{DecodeError, Message, Reader};
 
 use super::answer_bytes::answer_bytes;
-use crate::memory::NAMED_BYTES;
 use crate::node::Node;
 use crate::request::Session;
 use crate::request::{Context, Outcome};
-use crate::tasks;
 
 /// So many things may one request name, all its lists together, and `NAMED_PER_PARTITION` for each partition that there is: a thing takes a few bytes
 /// here, and many times as much in the work on it and in the answer. The largest request to create topics has as many.

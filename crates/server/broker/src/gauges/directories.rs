@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use observe::Page;
+use replicas::moves;
+use replicas::partition::Partition;
 
-use crate::moves;
 use crate::node::Node;
-use crate::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (image, mut offline, mut cordoned) = (node.cluster.image(), 0, 0);

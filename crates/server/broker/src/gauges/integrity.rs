@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use observe::Page;
+use replicas::compaction;
+use replicas::partition::Partition;
 
-use crate::compaction;
 use crate::node::Node;
-use crate::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (counts, image) = (&node.broker().scrubber.counts, node.cluster.image());

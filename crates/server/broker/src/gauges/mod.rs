@@ -14,9 +14,9 @@ mod sockets;
 use std::sync::{Arc, Weak};
 
 use observe::{Page, Summary};
+use replicas::metrics::Delayed;
 use types::TimestampMs;
 
-use crate::metrics::Delayed;
 use crate::node::Node;
 use controller::Pace;
 use process::Threads;

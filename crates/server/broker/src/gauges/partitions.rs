@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use metadata::image::Topic;
 use observe::Page;
+use replicas::metrics::TopicCounts;
+use replicas::partition::{Partition, Replicas};
 use types::TimestampMs;
 
-use crate::metrics::TopicCounts;
 use crate::node::Node;
-use crate::partition::{Partition, Replicas};
 
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();

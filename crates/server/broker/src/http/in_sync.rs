@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use metadata::ClusterImage;
+use replicas::peers::{Address, PeerError, Role};
 use types::NodeId;
 use wire::{MetadataRequest, MetadataResponse};
 
 use crate::node::Node;
-use crate::peers::{Address, PeerError, Role};
-use crate::tasks;
 
 /// The brokers that one check queries, one after the other. Together they must fit into the probe's timeout.
 const MAX_QUERIED: usize = 3;

@@ -4,12 +4,43 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use config::Settings;
+use controller::detector::FailureDetector;
+use controller::fitness::Fitness;
+use controller::kraft::{Driver, DriverParts, Kraft, Liveness};
+use coordinators::coordinator::{
+    ClusterTopics, GroupCoordinators, MarkerWriter, Persister, ShareCoordinators, TransactionCoordinators,
+};
+use coordinators::coordinator::{group_options, share_coordinator_options, transaction_options};
+use coordinators::share_partitions::{SharePartitions, ShareParts};
 use metadata::ClusterImage;
 use metadata::controller::ControllerOptions;
+use mirrors::{MirrorParts, Mirrors};
+use object_storage::remote::Remote;
+use object_storage::wal::Wal;
 use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
+use replicas::cluster::Cluster;
+use replicas::compaction::Compaction;
+use replicas::controller_link::ControllerLink;
+use replicas::directories::Directories;
+use replicas::fetch_sessions::FetchSessions;
+use replicas::fetchers::{FetcherOptions, FetcherParts, Fetchers};
+use replicas::format::controller_endpoints;
+use replicas::isr::IsrManager;
+use replicas::live_config::LiveConfig;
+use replicas::log_manager::LogManager;
+use replicas::memory::Memory;
+use replicas::metrics::Metrics;
+use replicas::moves::Moves;
+use replicas::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
+use replicas::peers::{BrokerClient, LostBrokers, Peers, Transport};
+use replicas::producer_ids::ProducerIds;
+use replicas::quotas::{Connections, Quotas, Throttles};
+use replicas::scrub::Scrubber;
+use replicas::topic_client::TopicClient;
 use runtime::Random;
 use storage::LogDirectories;
+use tasks::{Group, Watched};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use types::{NO_TIMESTAMP, Uuid};
 
@@ -18,40 +49,10 @@ use super::{identity, open, preflight};
 use crate::activity::RecentActivity;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
-use crate::cluster::Cluster;
-use crate::compaction::Compaction;
-use crate::controller_link::ControllerLink;
-use crate::coordinator::{
-    ClusterTopics, GroupCoordinators, MarkerWriter, Persister, ShareCoordinators, TransactionCoordinators,
-};
-use crate::coordinator::{group_options, share_coordinator_options, transaction_options};
-use crate::detector::FailureDetector;
-use crate::directories::Directories;
-use crate::fetch_sessions::FetchSessions;
-use crate::fetchers::{FetcherOptions, FetcherParts, Fetchers};
-use crate::fitness::Fitness;
-use crate::format::controller_endpoints;
-use crate::isr::IsrManager;
-use crate::kraft::{Driver, DriverParts, KeyTable, Kraft, Liveness};
-use crate::live_config::LiveConfig;
-use crate::log_manager::LogManager;
-use crate::memory::Memory;
-use crate::metrics::Metrics;
-use crate::mirrors::{MirrorParts, Mirrors};
-use crate::moves::Moves;
+use crate::config_rules::KeyTable;
 use crate::node::{Broker, Node};
-use crate::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
-use crate::peers::{BrokerClient, LostBrokers, Peers, Transport};
-use crate::producer_ids::ProducerIds;
 use crate::publish::{Publisher, ReplicaPublisher};
-use crate::quotas::{Connections, Quotas, Throttles};
-use crate::remote::Remote;
-use crate::scrub::Scrubber;
-use crate::share_partitions::{SharePartitions, ShareParts};
-use crate::tasks::{self, Group, Watched};
 use crate::telemetry::Telemetry;
-use crate::topic_client::TopicClient;
-use crate::wal::Wal;
 
 /// A node that is put together, and the parts that its start sets running.
 pub(crate) struct Assembled {
@@ -101,7 +102,7 @@ pub(crate) fn assemble(
         loggers: options.loggers,
         metrics: Metrics::new(Registry::default()),
         memory,
-        controller: Arc::new(ControllerLink::new(kraft.clone(), cluster.clone(), &peers, request_timeout)),
+        controller: Arc::new(ControllerLink::new(Box::new(kraft.clone()), cluster.clone(), &peers, request_timeout)),
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
         detector,
         fitness,
@@ -137,7 +138,7 @@ pub(crate) fn assemble(
         bootstrap,
         snapshot_bytes: node.settings.get_long("metadata.log.max.record.bytes.between.snapshots") as u64,
         keep_bytes: u64::try_from(node.settings.get_long("metadata.max.retention.bytes")).unwrap_or(u64::MAX),
-        names_other_controllers: crate::format::names_other_controllers(&node.settings),
+        names_other_controllers: replicas::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
         directory: opened.metadata_directory,
@@ -207,7 +208,8 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
     let remote = node.store.clone().map(|store| {
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone())
     });
-    let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, groups.clone(), disk, background.clone())));
+    let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone()));
+    let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, shared_groups.clone(), disk, background.clone())));
     let fetcher_parts = FetcherParts {
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
         options: FetcherOptions::of(settings),
@@ -227,7 +229,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         random: node.random.clone(),
         peers: peers.clone(),
         controller: node.controller.clone(),
-        groups: groups.clone(),
+        groups: shared_groups,
         offsets_topic: crate::api::topics::auto_create::topic(node, types::CONSUMER_OFFSETS),
         background: background.clone(),
     });

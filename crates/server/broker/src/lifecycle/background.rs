@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use observe::Seldom;
+use replicas::compaction;
+use replicas::live_config::LiveConfig;
+use replicas::moves;
+use replicas::partition::Partition;
 use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
+use tasks::Group;
 use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
 use super::ports::ending_certificates;
 use super::{log_memory, room};
 use crate::authentication::Bearer;
-use crate::compaction;
-use crate::live_config::LiveConfig;
-use crate::moves;
 use crate::node::Node;
-use crate::partition::Partition;
-use crate::tasks::{self, Group};
 
 /// How often the memory of producers and of groups is looked at.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
@@ -56,7 +56,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     group.spawn(async move { share_state.keep_time().await });
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
-    broker.remote.iter().for_each(crate::tier::start);
+    broker.remote.iter().for_each(object_storage::tier::start);
     group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));
 }
 

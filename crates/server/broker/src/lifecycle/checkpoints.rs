@@ -5,9 +5,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use storage::{Log, LogDirectory};
+use tasks::Group;
 
 use crate::node::Node;
-use crate::tasks::{self, Group};
 
 /// Up to this many busy logs take their checkpoints together, at the end of the interval.
 const MAX_BURST: usize = 16;

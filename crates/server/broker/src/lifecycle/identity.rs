@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use config::Settings;
 use quorum::{CheckpointName, Stage};
+use replicas::format::{Format, directories};
 use runtime::Disk;
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
 use super::failures::Failures;
 use super::{ServerOptions, StartError};
-use crate::format::{Format, directories};
 
 /// What the directories say.
 pub(super) struct Identity {
@@ -119,7 +119,7 @@ fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bo
         0 => !settings.get_list("controller.quorum.bootstrap.servers").is_empty(),
         voters => voters > 1,
     };
-    let lists_voters = crate::kraft::bootstrap::may_list_voters(disk, metadata);
+    let lists_voters = controller::kraft::bootstrap::may_list_voters(disk, metadata);
     let is_elsewhere = paths.iter().any(|path| path != metadata && disk.exists(&path.join(&name)));
     has_other_voters && !lists_voters && !is_elsewhere
 }

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use observe::Seldom;
+use replicas::partition::Partition;
 use storage::{FloodedTopic, Log, LogMemory, ProducerPressure, StorageError};
 
 use crate::node::Node;
-use crate::partition::Partition;
 
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;

@@ -3,12 +3,11 @@
 
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
+use replicas::directories::leaderless::Key;
+use replicas::directories::{IncompleteEnd, is_electable};
 use types::{LeaderEpoch, NO_EPOCH, NO_NODE};
 
-use crate::directories::leaderless::Key;
-use crate::directories::{IncompleteEnd, is_electable};
 use crate::node::Node;
-use crate::tasks;
 
 /// The report for a heartbeat; `None` if every replica has a leader.
 pub(crate) fn report(node: &Node) -> Option<LogReport> {

@@ -4,21 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller::kraft::ActiveController;
 use metadata::controller::{
     BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController,
 };
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use observe::Seldom;
+use replicas::directories::is_electable;
+use replicas::format::controller_endpoints;
 use types::{ErrorCode, Uuid};
 
 use super::advertised::advertised;
 use super::{log_report, run_record};
-use crate::directories::is_electable;
-use crate::format::controller_endpoints;
-use crate::kraft::ActiveController;
 use crate::node::Node;
-use crate::tasks;
 
 /// The pause between requests while the broker waits for its state to change. New metadata ends the pause early.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -29,6 +29,7 @@ mod quorum_wait;
 mod room;
 mod run_record;
 mod self_check;
+mod shared_groups;
 mod sockets;
 mod start;
 mod voter_list;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::Settings;
+use controller::kraft;
 use storage::{LoadedLogs, Log, LogDirectory, LogOptions, StorageError, load_all, settle_duplicates};
 use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 
 use super::failures::Failures;
 use super::identity::Identity;
 use super::start::{ServerOptions, StartError};
-use crate::kraft;
 
 /// The directories of a node that is starting, and what was found in them.
 pub(super) struct Opened {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use config::Settings;
 use net::{Admission, Limits, Listener, ListenerError};
+use replicas::memory::Memory;
 use runtime::{Disk, Port};
 use types::TimestampMs;
 
 use super::exposure;
 use super::start::{ServerOptions, StartError};
 use crate::authentication::Door;
-use crate::memory::Memory;
 
 /// Those who collect metrics are few.
 const METRICS_BACKLOG: u32 = 128;

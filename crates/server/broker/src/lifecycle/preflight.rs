@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use config::Settings;
+use controller::kraft;
 use metadata::controller::Bootstrap;
 use runtime::Disk;
 use storage::{DirectoryError, LogDirectory};
 
 use super::StartError;
 use super::identity::Identity;
-use crate::kraft;
 
 /// Checks the owner of every directory and the metadata log. Returns the bootstrap records.
 pub(super) fn check(disk: &Disk, settings: &Settings, identity: &Identity) -> Result<Bootstrap, StartError> {

@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use controller::kraft;
+use replicas::format::directories;
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};
 
@@ -13,8 +15,6 @@ use super::advertised;
 use super::identity::{Survey, survey};
 use super::ports::{doors, ending_certificates, exposures, metrics_error, open_metrics, try_listeners};
 use super::start::{ServerOptions, StartError, check_served};
-use crate::format::directories;
-use crate::kraft;
 
 /// What a start would do.
 #[derive(Debug)]

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use replicas::moves;
+use replicas::peers::Role;
+use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
 use super::{StartError, background, membership, quorum_wait, run_record, voter_list};
-use crate::moves;
 use crate::node::{Broker, Node};
-use crate::peers::Role;
-use crate::tasks::{self, BoxFuture, Group};
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);

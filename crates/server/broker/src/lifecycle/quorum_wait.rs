@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::kraft::Contact;
+use controller::kraft::Contact;
+
 use crate::node::Node;
-use crate::tasks;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The first report comes after an ordinary election would be over.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use config::Settings;
 use storage::{Room, RoomMarks};
+use tasks::Group;
 
 use crate::node::Node;
-use crate::tasks::{self, Group};
 
 /// How often a disk with enough room is looked at.
 const CALM: Duration = Duration::from_secs(1);

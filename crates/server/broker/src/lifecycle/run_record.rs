@@ -9,13 +9,13 @@ use std::sync::Arc;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, RegisterBroker};
 use metadata::image::Broker;
+use replicas::directories::leaderless::Inherited;
+use replicas::partition::Durability;
 use storage::{LogDirectory, Run};
+use tasks::Group;
 use types::NodeId;
 
-use crate::directories::leaderless::Inherited;
 use crate::node::Node;
-use crate::partition::Durability;
-use crate::tasks::{self, Group};
 
 fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
     (0..).map_while(|index| node.directories.at(index))

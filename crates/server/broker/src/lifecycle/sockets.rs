@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::{Listener, Stops};
+use replicas::peers::Role;
+use tasks::BoxFuture;
 use tokio_util::task::TaskTracker;
 
 use super::process::Listeners;
 use crate::authentication::{Door, Encryption};
 use crate::node::Node;
-use crate::peers::Role;
 use crate::router::Router;
-use crate::tasks::{self, BoxFuture};
 
 /// How long requests in progress may take once their listener closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use config::Settings;
 use net::ListenerError;
 use observe::Loggers;
+use replicas::format::{Format, FormatError};
+use replicas::memory::Memory;
+use replicas::peers::Tcp;
 use runtime::{Clock, Disk, Random};
 use storage::DirectoryError;
 
@@ -16,11 +19,9 @@ use super::ports::{self, doors, ending_certificates, exposures, metrics_error, o
 use super::process::Process;
 use super::sockets::Sockets;
 use crate::authorization::Authorization;
-use crate::format::{Format, FormatError};
-use crate::memory::Memory;
+use crate::gauges;
+use crate::http;
 use crate::node::Node;
-use crate::peers::Tcp;
-use crate::{gauges, http, tasks};
 
 /// The memory of a machine that does not tell, in bytes.
 const ASSUMED_MEMORY: u64 = 8 << 30;

@@ -12,7 +12,12 @@ pub(crate) use replicas::ReplicaPublisher;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::replicas::cluster::Cluster;
+use ::replicas::live_config::LiveConfig;
+use ::replicas::peers::Peers;
+use ::replicas::quotas::{Connections, Quotas};
 use config::Settings;
+use controller::kraft::{ActiveController, Committed, Kraft};
 use metadata::image::ResourceType;
 use metadata::{Changes, ClusterImage};
 use runtime::Clock;
@@ -21,12 +26,6 @@ use types::{NodeId, Uuid};
 
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
-use crate::cluster::Cluster;
-use crate::kraft::{ActiveController, Committed, Kraft};
-use crate::live_config::LiveConfig;
-use crate::peers::Peers;
-use crate::quotas::{Connections, Quotas};
-use crate::tasks;
 
 /// The loop has no timers; the driver wakes it.
 const MAX_WAIT: Duration = Duration::from_secs(3_600);

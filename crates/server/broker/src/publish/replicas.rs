@@ -5,11 +5,22 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 
 use config::Settings;
+use coordinators::coordinator::{
+    GroupCoordinators, ShareCoordinators, TransactionCoordinators, group_options, share_coordinator_options,
+    transaction_options,
+};
 use groups::DeletedTopic;
 use metadata::features::TRANSACTION_VERSION;
 use metadata::image::{LeaderRecoveryState, Partition as PartitionImage, ResourceType, Topic as TopicImage};
 use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage};
+use object_storage::wal::Wal;
+use replicas::directories::{Directories, Place, is_electable};
+use replicas::fetchers::Fetchers;
+use replicas::live_config::LiveConfig;
+use replicas::moves;
+use replicas::partition::{Partition, PartitionContext, Partitions};
+use replicas::quotas::Throttles;
 use replication::LeaderView;
 use storage::LogMemory;
 use types::{
@@ -17,17 +28,6 @@ use types::{
 };
 
 use super::topic_config::TopicConfig;
-use crate::coordinator::{
-    GroupCoordinators, ShareCoordinators, TransactionCoordinators, group_options, share_coordinator_options,
-    transaction_options,
-};
-use crate::directories::{Directories, Place, is_electable};
-use crate::fetchers::Fetchers;
-use crate::live_config::LiveConfig;
-use crate::moves;
-use crate::partition::{Partition, PartitionContext, Partitions};
-use crate::quotas::Throttles;
-use crate::wal::Wal;
 
 /// Applies metadata images to a broker.
 pub(crate) struct ReplicaPublisher {
@@ -287,7 +287,7 @@ impl ReplicaPublisher {
     fn set_diskless(&self, partition: &Arc<Partition>, config: &TopicConfig) {
         let mode = config.tier.remote.diskless.then_some(config.tier.remote.direct);
         if partition.direct_mode() != mode {
-            partition.set_diskless(mode, crate::tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
+            partition.set_diskless(mode, tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
             self.fetchers.update_diskless(partition);
         }
     }

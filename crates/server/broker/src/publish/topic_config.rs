@@ -6,12 +6,11 @@ use std::sync::Arc;
 use batch::ProduceRules;
 use config::{Settings, TimestampType, TopicOptions};
 use metadata::{ClusterImage, ConfigResource};
+use object_storage::catalog_topic::{self, CATALOG_TOPIC};
+use replicas::live_config::{LiveConfig, set_for};
+use replicas::partition::{Partition, TierRules, TopicRules};
 use storage::{LogMemory, LogOptions};
 use types::NodeId;
-
-use crate::kraft::catalog_topic::{self, CATALOG_TOPIC};
-use crate::live_config::{LiveConfig, set_for};
-use crate::partition::{Partition, TierRules, TopicRules};
 
 /// A topic's configuration, as logs and partitions need it.
 #[derive(Clone)]
@@ -73,7 +72,7 @@ impl TopicConfig {
             verifies: plain("transaction.partition.verification.enable").and_then(|value| value.parse().ok()),
         };
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
-        let copied_retention = crate::mirrors::defer_retention(image, topic, &mut options_of_log);
+        let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::QuotaKey;
+use replicas::quotas::{Client, client};
 use wire::ApiKey;
 
 use super::{Context, Session};
 use crate::node::Node;
-use crate::quotas::{Client, client};
 
 /// What a request uses up, counted from its beginning. Nothing is counted while nobody is limited.
 pub(crate) struct Charge {

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use observe::Seldom;
+use replicas::controller_link::Routed;
+use replicas::peers::VLTAVA_TAG;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
 use wire::{DefaultPrincipalData, EncodeError, Encoded, EnvelopeRequest, EnvelopeResponse, Message, Request};
 
 use super::Context;
-use crate::controller_link::Routed;
-use crate::peers::VLTAVA_TAG;
-use crate::tasks;
 
 /// How long a response waits until this broker's own metadata shows the request's effect.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);

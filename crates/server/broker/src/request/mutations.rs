@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use metadata::image::QuotaKey;
+use replicas::quotas::{Client, client};
 use types::ErrorCode;
 use wire::Message;
 
 use super::{Context, Outcome};
-use crate::quotas::{Client, client};
 
 /// What a request may still create or delete.
 ///

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use net::{Answer, Segment};
 use observe::Seldom;
+use replicas::metrics::Answered;
 use runtime::FileSlice;
 use wire::{ApiKey, Message, Piece};
 
 use super::charge::Charge;
 use super::{Context, NodeRef, Session};
-use crate::metrics::Answered;
 
 /// What a handler returns.
 pub(crate) enum Outcome<M> {

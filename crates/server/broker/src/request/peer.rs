@@ -3,11 +3,10 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use controller::kraft::Presence;
 use parking_lot::Mutex;
+use replicas::fetch_sessions::ReplicaSession;
 use types::NodeId;
-
-use crate::fetch_sessions::ReplicaSession;
-use crate::kraft::Presence;
 
 /// The state of a connection that has sent a request with ClusterAction.
 #[derive(Debug, Default)]

@@ -7,9 +7,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use coordinators::share_partitions::ConnectionSessions;
 use net::ConnectionInfo;
 use parking_lot::Mutex;
+use replicas::fetch_sessions::KeptConsumer;
+use replicas::metrics::{Introduced, Software};
+use replicas::partition::{Partition, Precedence};
 use security::DecisionCache;
+use tasks::Alarm;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use wire::describe_activity_response::Client;
@@ -18,12 +23,7 @@ use super::peer::PeerState;
 use super::rejected_batches::RejectedBatches;
 use crate::activity::{ClientUsage, Connected, Registration, shortened};
 use crate::authentication::{Authentication, Door};
-use crate::fetch_sessions::KeptConsumer;
-use crate::metrics::{Introduced, Software};
 use crate::node::Node;
-use crate::partition::{Partition, Precedence};
-use crate::share_partitions::ConnectionSessions;
-use crate::tasks::Alarm;
 
 /// What the node remembers of a connection.
 #[derive(Debug)]

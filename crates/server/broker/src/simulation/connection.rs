@@ -8,7 +8,6 @@ use types::NodeId;
 use wire::{Encoded, Request, frame};
 
 use super::network::{BROKER_PORT, CLIENT_HOST, End, Network};
-use crate::tasks;
 
 /// So long a client waits for an answer before it takes its connection for dead.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);

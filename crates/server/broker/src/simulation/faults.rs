@@ -23,7 +23,6 @@ use super::network::CLIENT_HOST;
 use super::script::{Cut, Deed};
 use super::shape::{LOG_DIR, METADATA_DIR};
 use super::world::{Event, World};
-use crate::tasks;
 
 /// The name of the publisher's event loop.
 const PUBLISHER: &str = "metadata";

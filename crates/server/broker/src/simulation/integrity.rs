@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use batch::{BatchBuilder, Batches, EndTransactionMarker};
+use replicas::compaction;
 use runtime::{Open, Random};
 use storage::{Origin, Stray, Truncation};
 use types::NodeId;
@@ -15,7 +16,6 @@ use super::clients::{admin, operator, produce, reader};
 use super::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use super::shape::{LOG_DIR, Shape};
 use super::world::World;
-use crate::compaction;
 
 const ROLLING: &[(&str, &str)] = &[("segment.ms", "100")];
 pub(super) const COMPACTED: &[(&str, &str)] = &[

@@ -5,23 +5,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::Settings;
 use parking_lot::Mutex;
+use replicas::compaction::compact_one;
+use replicas::format::Format;
+use replicas::memory::Memory;
 use runtime::{Clock, Random, SimulatedDisk};
+use tasks::executor::{Executor, Owner};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
-use super::executor::{Executor, Owner};
 use super::network::Network;
 use super::server::Ports;
 use super::shape::Shape;
 use super::transport::Dialer;
-use crate::compaction::compact_one;
-use crate::format::Format;
 use crate::lifecycle::assemble::{Assembled, assemble};
 use crate::lifecycle::process::Process;
 use crate::lifecycle::{ServerOptions, StartError, ports};
-use crate::memory::Memory;
 use crate::node::Node;
-use crate::tasks;
 
 /// The processes of a node have the owners from its id times this number on.
 const OWNERS_PER_NODE: Owner = 1_000;

@@ -10,16 +10,15 @@ use bytes::Bytes;
 use net::ConnectionInfo;
 use parking_lot::Mutex;
 use runtime::{Clock, Random};
+use tasks::executor::{CLIENTS, Executor};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use wire::frame::LENGTH_SIZE;
 
-use super::executor::{CLIENTS, Executor};
 use super::history::SharedHistory;
 use super::server::Listener;
-use crate::tasks;
 
 /// The host of all clients. The host of a node is its id.
 pub(super) const CLIENT_HOST: NodeId = 0;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use metadata::MetadataVersion;
+use replicas::format::Format;
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request, fetch_response};
@@ -17,7 +18,6 @@ use super::connection::Connection;
 use super::scenarios::{A, B, C, FOREVER_MS, TOPIC, WAIT_MS, cluster, shape};
 use super::shape::{LOG_DIR, Shape};
 use super::world::World;
-use crate::format::Format;
 
 impl World {
     fn configure(&mut self, topic: Option<&'static str>, key: String, value: &'static str) {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use batch::BatchBuilder;
 use bytes::Bytes;
 use metadata::image::Partition as Registration;
+use replicas::partition::{Partition, Precedence, ProduceFrom};
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{
@@ -36,7 +37,6 @@ use super::history::Place;
 use super::script::Cut;
 use super::shape::{LOG_DIR, Shape};
 use super::world::World;
-use crate::partition::{Partition, Precedence, ProduceFrom};
 
 pub(super) const TOPIC: &str = "t";
 /// The brokers. `A` leads the partition at first.

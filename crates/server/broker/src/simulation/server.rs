@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use net::{Answer, ConnectionInfo, Reply, Segment, Service};
+use replicas::peers::Role;
+use tasks::BoxFuture;
+use tasks::executor::Owner;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::executor::Owner;
 use super::history::violated;
 use super::network::{End, Network, Outbound};
 use crate::lifecycle::process::Listeners;
 use crate::node::Node;
-use crate::peers::Role;
 use crate::router::Router;
-use crate::tasks::{self, BoxFuture};
 
 /// How long requests in progress may take once their listener closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,11 +1,11 @@
 //! `Shape`: the nodes of a run, their roles and their settings.
 
 use config::Settings;
+use replicas::format::Format;
 use runtime::Random;
 use types::{NodeId, Uuid};
 
 use super::network::{BROKER_PORT, CONTROLLER_PORT};
-use crate::format::Format;
 
 /// Partitions of each internal topic.
 pub(super) const INTERNAL_PARTITIONS: usize = 2;

@@ -3,13 +3,14 @@
 use std::fmt::{Debug, Write};
 
 use runtime::Clock;
+use tasks::executor;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Metadata, Subscriber};
 
+use super::given;
 use super::machine::node_of_owner;
-use super::{executor, given};
 
 pub(super) fn is_on() -> bool {
     given("VLTAVA_SIMULATION_TRACE").is_some()

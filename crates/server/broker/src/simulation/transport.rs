@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use config::Settings;
+use replicas::peers::foreign::FOREIGN_SOFTWARE_NAME;
+use replicas::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
+use tasks::BoxFuture;
 use types::NodeId;
 use wire::{ApiKey, ApiVersionsRequest, Encoded, frame};
 
 use super::mirrors;
 use super::network::{End, Network};
 use super::shape::node_of;
-use crate::peers::foreign::FOREIGN_SOFTWARE_NAME;
-use crate::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
-use crate::tasks::{self, BoxFuture};
 
 /// The default of `socket.connection.setup.timeout.ms`.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tasks::executor::CLIENTS;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use types::Offset;
 
@@ -11,11 +12,9 @@ use super::clients::admin::{self, Admin};
 use super::clients::reader::{self, Found};
 use super::clients::sharer::{self, Sharer};
 use super::clients::{Classic, Consumer, Transactor, Watcher, Worker, Writer, committer};
-use super::executor::CLIENTS;
 use super::history::{Place, violated};
 use super::script::{CLASSICS, COMPACTED, CONSUMERS, Deed, KEYS, Step, TRANSACTORS, WRITERS};
 use super::world::World;
-use crate::tasks;
 
 /// Partitions of the topic that groups read.
 const INPUTS: i32 = 4;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use replicas::format::Format;
 use runtime::{Clock, Random};
+use tasks::executor::{CLIENTS, Executor, Owner};
 use types::NodeId;
 
 use super::clients::Client;
 use super::damage::Backup;
-use super::executor::{CLIENTS, Executor, Owner};
 use super::faults::Outages;
 use super::history::{History, SharedHistory, violated};
 use super::invariants::{Invariants, unsettled};
@@ -19,9 +20,7 @@ use super::network::Network;
 use super::shape::Shape;
 use super::trace;
 use super::workload::Staff;
-use crate::format::Format;
 use crate::node::Node;
-use crate::tasks;
 
 /// When the clocks begin: some day in 2026.
 const BEGINNING_MS: i64 = 1_780_000_000_000;

@@ -8,12 +8,12 @@
 
 use std::path::Path;
 
+use replicas::moves;
 use security::{Operation, Resource};
 use types::ErrorCode;
 use wire::alter_replica_log_dirs_response::{Partition, Result as Told};
 use wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
-use crate::moves;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {

@@ -6,19 +6,19 @@
 //! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
+use replicas::peers::{SOFTWARE_NAME, VLTAVA_TAG};
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
 use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::{ROWS, telemetry};
-use crate::peers::{SOFTWARE_NAME, VLTAVA_TAG};
 use crate::request::{Context, Outcome};
 
 /// Vltava's client library. Other clients see exactly the APIs that Apache Kafka has.
 const CLIENT_SOFTWARE_NAME: &str = "vltava-client";
 
 pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    if crate::detector::tag::is_in(&request.unknown_tags) {
+    if controller::detector::tag::is_in(&request.unknown_tags) {
         return super::probe::handle(&context, &request);
     }
     if wire::FitnessData::is_in(&request.unknown_tags) {

@@ -2,11 +2,11 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
+use controller::detector::tag;
+use replicas::peers::Role;
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeRequest, ProbeResponse};
 
-use crate::detector::tag;
-use crate::peers::Role;
 use crate::request::Context;
 
 pub(crate) fn handle(context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {

@@ -8,6 +8,8 @@
 use config::{Resolved, Scope, Settings};
 use metadata::ConfigResource;
 use metadata::image::ResourceType;
+use replicas::live_config::{LiveConfig, set_for};
+use replicas::memory::NAMED_BYTES;
 use security::Operation;
 use types::{ErrorCode, Str};
 use wire::describe_configs_request::Resource as Asked;
@@ -17,8 +19,6 @@ use wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::loggers;
 use super::refusal::{Refused, authorize};
 use crate::api::once::once;
-use crate::live_config::{LiveConfig, set_for};
-use crate::memory::NAMED_BYTES;
 use crate::request::Context;
 use crate::telemetry::Subscription;
 

@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use metadata::ConfigResource;
 use metadata::controller::{ConfigOperation, ResourceChanges, ResourceConfigs};
+use replicas::live_config::{in_file, set_for};
 use types::ErrorCode;
 
 use super::refusal::Refused;
 use crate::authentication::Door;
-use crate::live_config::{in_file, set_for};
 use crate::request::Context;
-use crate::tasks;
 
 /// Is this the node itself?
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {

@@ -4,9 +4,9 @@
 
 use metadata::controller::BrokerHeartbeat;
 use metadata::{Answer, Command};
+use replicas::controller_link::report_tag;
 use wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
-use crate::controller_link::report_tag;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {

@@ -6,10 +6,10 @@ use metadata::controller::RegisterBroker;
 use metadata::image::{Endpoint, FeatureRange};
 use metadata::{Answer, Command};
 use observe::Seldom;
+use replicas::peers::VLTAVA_TAG;
 use types::ErrorCode;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
-use crate::peers::VLTAVA_TAG;
 use crate::request::Context;
 
 /// Listeners, features or log directories of one node. The metadata log keeps them for good.

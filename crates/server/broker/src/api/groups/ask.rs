@@ -1,10 +1,10 @@
 //! How the handlers of groups reach a coordinator.
 
+use coordinators::coordinator::Asked;
 use groups::{Answer, Command, GroupCoordinator};
 use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use types::{CONSUMER_OFFSETS, ErrorCode};
 
-use crate::coordinator::Asked;
 use crate::request::Context;
 
 /// Starts asking the coordinator of a group; what it decides is decided when this returns.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coordinators::coordinator::partition_of;
 use security::{Operation, Resource};
 use shares::coordinator::ShareKey;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
@@ -13,9 +14,7 @@ use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 use crate::api::topics::auto_create::auto_create;
 use crate::api::topics::listed_brokers::GRACE_PERIOD;
-use crate::coordinator::partition_of;
 use crate::request::Context;
-use crate::tasks;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic};
+use mirrors::epoch_to_commit;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::offset_commit_request::Topic as Asked;
@@ -14,7 +15,6 @@ use wire::offset_commit_response::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::ask;
-use crate::mirrors::epoch_to_commit;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> OffsetCommitResponse {

@@ -23,7 +23,6 @@ use super::ask;
 use crate::api::together::{AT_ONCE, together};
 use crate::api::topics::auto_create;
 use crate::request::Context;
-use crate::tasks;
 
 /// How long a heartbeat waits for its internal topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,10 +5,10 @@ pub(crate) mod elections;
 pub(crate) mod fetch;
 pub(crate) mod voters;
 
+use controller::kraft::Tagged;
 use quorum::message::{LogSummary, Request, Response};
 use types::ErrorCode;
 
-use crate::kraft::Tagged;
 use crate::request::{Context, Outcome};
 
 /// Checks ClusterAction and passes a request to the quorum. `convert` makes the response, and `rejected` the one with

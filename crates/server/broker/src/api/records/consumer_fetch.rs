@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use replicas::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, TopicRef};
+use replicas::metrics::TopicCounts;
+use replicas::partition::{Isolation, Partition, Read, ReadRequest};
 use security::Operation;
 use types::{ErrorCode, NO_NODE, Str};
 use wire::Records;
@@ -12,9 +15,6 @@ use wire::fetch_response::{Partition as PartitionResponse, Response};
 
 use super::fetch::{Found, MAX_REMOTE_BYTES, Slices, partition_answer};
 use super::read_replica;
-use crate::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, TopicRef};
-use crate::metrics::TopicCounts;
-use crate::partition::{Isolation, Partition, Read, ReadRequest};
 use crate::request::Context;
 
 /// A consumer that names fewer partitions in a request is never paused.
@@ -104,7 +104,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn read(&self, partitions: &mut ConsumerPartitions, is_estimate: bool) -> Pass {
-        let mut pass = Pass { is_urgent: partitions.len() == 0, ..Pass::default() };
+        let mut pass = Pass { is_urgent: partitions.is_empty(), ..Pass::default() };
         partitions.retain_active(|key, topic, slot, waiter| {
             let (wanted, mut may_redirect) = (&slot.wanted, false);
             let found = match self.partition(topic, key.1) {

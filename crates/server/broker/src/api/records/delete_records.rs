@@ -8,16 +8,15 @@
 
 use std::sync::Arc;
 
+use object_storage::catalog_topic::CATALOG_TOPIC;
+use replicas::partition::Partition;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_OFFSET, TopicPartition};
 use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use crate::kraft::catalog_topic::CATALOG_TOPIC;
 use crate::node::Node;
-use crate::partition::Partition;
 use crate::request::Context;
-use crate::tasks;
 
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut changed, deadline) = (Vec::new(), context.node.deadline_in(request.timeout_ms));

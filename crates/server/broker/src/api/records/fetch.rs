@@ -16,6 +16,9 @@ use std::time::Duration;
 use foldhash::{HashMap, HashMapExt};
 use metadata::image::QuotaKey;
 use observe::Seldom;
+use replicas::fetch_sessions::{ConsumerPartitions, PartitionRef, SharedConsumer, TopicRef};
+use replicas::partition::{Isolation, Partition, Read, ReadError};
+use replicas::quotas::{Fetched, client};
 use runtime::FileSlice;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_OFFSET};
@@ -24,12 +27,8 @@ use wire::{FetchRequest, FetchResponse, Records};
 
 use super::consumer_fetch::{Pass, Reader};
 use super::{leader_hints, read_replica, replica_fetch};
-use crate::fetch_sessions::{ConsumerPartitions, PartitionRef, SharedConsumer, TopicRef};
 use crate::node::Node;
-use crate::partition::{Isolation, Partition, Read, ReadError};
-use crate::quotas::{Fetched, client};
 use crate::request::{Context, Outcome};
-use crate::tasks;
 
 /// Slices up to this size are copied: one write for the whole answer costs less than one `sendfile` for each.
 const COPY_UP_TO: u32 = 16 * 1024;
@@ -222,7 +221,7 @@ impl Slices {
 
     pub(crate) fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
         let Some(slice) = slice else { return Ok(Records::default()) };
-        if let Some(bytes) = crate::partition::remote_bytes(&slice) {
+        if let Some(bytes) = replicas::partition::remote_bytes(&slice) {
             return Ok(Records::Bytes(bytes));
         }
         if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {

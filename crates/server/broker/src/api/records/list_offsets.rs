@@ -11,6 +11,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use object_storage::tier::start;
+use replicas::partition::{Isolation, Partition};
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
 use wire::list_offsets_request::Partition as Asked;
@@ -18,10 +20,7 @@ use wire::list_offsets_response::{Partition as Answer, Topic};
 use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::api::once::Seen;
-use crate::partition::{Isolation, Partition};
 use crate::request::Context;
-use crate::tasks;
-use crate::tier::start;
 
 const LATEST: TimestampMs = -1;
 const EARLIEST: TimestampMs = -2;

@@ -4,12 +4,12 @@
 //! Behaviour: the end offset of the largest epoch not above the one asked for; −1 and −1 when there is none.
 //! Authorization: ClusterAction on the cluster, or Describe on each topic.
 
+use replicas::peers::query;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
 use wire::offset_for_leader_epoch_response::{Partition, Topic};
 use wire::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use crate::peers::query;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {

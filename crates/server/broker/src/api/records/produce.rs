@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batch::BatchError;
+use object_storage::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
 use observe::Seldom;
+use replicas::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
 use security::Operation;
 use storage::{StorageError, VerificationGuard};
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP};
@@ -23,11 +25,8 @@ use wire::{ProduceRequest, ProduceResponse, Records};
 
 use super::produce_transaction::{self, Verified};
 use super::{leader_hints, produce_lease};
-use crate::kraft::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
-use crate::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic, Unacknowledged};
 use crate::request::rejected_batches::{SentBatch, Sequence};
 use crate::request::{Context, Outcome};
-use crate::tasks;
 
 /// zstd came with this version.
 const ZSTD_SINCE: i16 = 7;

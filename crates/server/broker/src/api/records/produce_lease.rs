@@ -9,7 +9,6 @@ use types::ErrorCode;
 
 use super::produce::Waiting;
 use crate::request::Context;
-use crate::tasks;
 
 /// The pauses between checks. They double.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);

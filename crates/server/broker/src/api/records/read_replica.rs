@@ -1,11 +1,11 @@
 //! Fetching from followers (KIP-392): which replica a consumer should read, as Kafka's `RackAwareReplicaSelector`
 //! chooses it.
 
+use replicas::partition::Partition;
 use replication::Follower;
 use types::{NodeId, Offset};
 use wire::FetchRequest;
 
-use crate::partition::Partition;
 use crate::request::Context;
 
 /// The first version of Fetch with the consumer's rack and the preferred read replica.

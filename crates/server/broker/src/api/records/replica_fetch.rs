@@ -12,20 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::ClusterImage;
+use replicas::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
+use replicas::partition::gaps;
+use replicas::partition::{ChangedSlots, LOG_START_TAG, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
+use replicas::peers::SOFTWARE_NAME;
+use replicas::quotas::Throttle;
 use replication::FollowerFetch;
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, FetchResponse};
 
 use super::fetch::{self, Found, Slices};
 use super::leader_hints;
-use crate::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use crate::node::Node;
-use crate::partition::gaps;
-use crate::partition::{ChangedSlots, LOG_START_TAG, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
-use crate::peers::SOFTWARE_NAME;
-use crate::quotas::Throttle;
 use crate::request::{Context, Outcome};
-use crate::tasks;
 
 /// How long a response waits for metadata that the follower already has.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(100);

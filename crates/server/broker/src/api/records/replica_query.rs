@@ -4,15 +4,14 @@
 
 use std::sync::Arc;
 
+use replicas::partition::{Durability, LOG_START_TAG, LogStart, Partition, gaps};
+use replicas::scrub::READ_BYTES;
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
 use wire::{ReplicaQuery, ReplicaReport};
 
-use crate::partition::{Durability, LOG_START_TAG, LogStart, Partition, gaps};
 use crate::request::Context;
-use crate::scrub::READ_BYTES;
-use crate::tasks;
 
 pub(crate) async fn handle(context: Context, request: ReplicaQuery) -> ReplicaReport {
     if !context.allows(Operation::ClusterAction, Resource::CLUSTER) {

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use replicas::partition::Isolation;
 use types::{NO_EPOCH, NodeId, Offset, Str, Uuid};
 use wire::ListOffsetsRequest;
 use wire::list_offsets_request::{Partition, Topic};
 
 use crate::node::Node;
-use crate::partition::Isolation;
-use crate::tasks;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LATEST: i64 = -1;

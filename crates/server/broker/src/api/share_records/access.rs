@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinators::share_partitions::PartitionId;
 use metadata::features::SHARE_VERSION;
+use replicas::partition::Partition;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Str};
 
 use crate::api::records::leader_hints;
-use crate::partition::Partition;
 use crate::request::Context;
-use crate::share_partitions::PartitionId;
 
 /// The length of a UUID with hyphens, which is Kafka's limit.
 const MAX_MEMBER_ID_BYTES: usize = 36;

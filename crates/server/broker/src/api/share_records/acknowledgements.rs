@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinators::share_partitions::{LedPartition, PartitionId, ShareSession};
 use shares::partition::{AcknowledgeError, Acknowledgements};
 use types::{ErrorCode, Offset};
 
 use super::access::{self, Failure};
 use crate::request::Context;
-use crate::share_partitions::{LedPartition, PartitionId, ShareSession};
-use crate::tasks;
 
 /// How long a response waits for the share coordinator. The write can still succeed later.
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);

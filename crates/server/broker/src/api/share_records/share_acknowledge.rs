@@ -4,6 +4,7 @@
 //! Version notes: 2 adds renewals (KIP-1222).
 //! Authorization: Read on the group and on each topic.
 
+use coordinators::share_partitions::{PartitionId, ShareSession};
 use types::ErrorCode;
 use wire::share_acknowledge_response::{CurrentLeader, NodeEndpoint, Partition, Response};
 use wire::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
@@ -11,7 +12,6 @@ use wire::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use super::access::{self, Failure, LeaderHints};
 use super::acknowledgements::{self, Applied, Batches};
 use crate::request::Context;
-use crate::share_partitions::{PartitionId, ShareSession};
 
 pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
     let (named, applied, acquisition_lock_timeout_ms) = match begin(&context, request) {

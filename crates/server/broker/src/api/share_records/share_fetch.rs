@@ -11,7 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinators::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
 use metadata::image::QuotaKey;
+use replicas::partition::Waiter;
+use replicas::quotas::client;
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::share_fetch_response::{AcquiredRecord, CurrentLeader, NodeEndpoint, Partition, Response};
@@ -20,11 +23,7 @@ use wire::{Records, ShareFetchRequest, ShareFetchResponse};
 use super::access::{self, Failure, LeaderHints};
 use super::acknowledgements::{self, Applied, Batches};
 use crate::api::records::fetch::{LONGEST_WAIT, MAX_REMOTE_BYTES, Slices};
-use crate::partition::Waiter;
-use crate::quotas::client;
 use crate::request::{Context, Outcome};
-use crate::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
-use crate::tasks;
 
 /// A fetch waits this long for the share coordinator even if its `MaxWaitMs` is shorter. Otherwise a client that polls
 /// without waiting could always miss the leader's lease.
@@ -212,7 +211,7 @@ impl Fetch {
                 }
                 Ok(Fetched::Records(delivery)) => {
                     limits.max_records -= delivery.acquired.iter().map(|it| it.end - it.first).sum::<i64>();
-                    if crate::partition::is_remote(&delivery.slice) {
+                    if replicas::partition::is_remote(&delivery.slice) {
                         limits.max_bytes = limits.max_bytes.min(MAX_REMOTE_BYTES as u32);
                     }
                     limits.max_bytes = limits.max_bytes.saturating_sub(delivery.slice.length);

@@ -8,15 +8,14 @@ use std::time::Duration;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
 use observe::Seldom;
+use replicas::controller_link::Routed;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
 use wire::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
 
 use super::create_topics::new_topic;
-use crate::controller_link::Routed;
 use crate::node::Node;
 use crate::request::Context;
-use crate::tasks;
 
 /// How long a client's request waits for the topic. After that the client asks again.
 const TIMEOUT: Duration = Duration::from_secs(10);

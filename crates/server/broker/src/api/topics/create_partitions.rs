@@ -7,12 +7,12 @@ use std::collections::HashMap;
 
 use metadata::controller::{CreatePartitions, MAX_PARTITIONS_PER_REQUEST, MorePartitions};
 use metadata::{Answer, Command};
+use object_storage::catalog_topic::CATALOG_TOPIC;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::create_partitions_response::Result as Told;
 use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use crate::kraft::catalog_topic::CATALOG_TOPIC;
 use crate::request::Mutations;
 use crate::request::{Context, Outcome};
 

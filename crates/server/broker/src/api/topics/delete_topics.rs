@@ -7,12 +7,12 @@
 
 use metadata::controller::{DeleteTopics, TopicSelector};
 use metadata::{Answer, Command};
+use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str, Uuid};
 use wire::delete_topics_response::Response;
 use wire::{DeleteTopicsRequest, DeleteTopicsResponse};
 
-use crate::kraft::catalog_topic::{self, CATALOG_TOPIC};
 use crate::request::Mutations;
 use crate::request::{Context, Outcome};
 

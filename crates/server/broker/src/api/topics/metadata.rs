@@ -10,6 +10,7 @@
 
 use metadata::ClusterImage;
 use metadata::image::Topic;
+use object_storage::catalog_topic::CATALOG_TOPIC;
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
 use wire::metadata_request::Topic as Asked;
@@ -20,7 +21,6 @@ use super::auto_create::auto_create;
 use super::listed_brokers::listed_brokers;
 use super::placement;
 use crate::api::once::once;
-use crate::kraft::catalog_topic::CATALOG_TOPIC;
 
 use crate::request::Context;
 use crate::request::Mutations;

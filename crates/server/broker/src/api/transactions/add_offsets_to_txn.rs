@@ -8,6 +8,7 @@
 //! new bootstrap. It looks again only when one of its connections opens or closes. So its connection has a short idle
 //! timeout until EndTxn. A client that was merely slow reconnects, and its transaction continues.
 
+use coordinators::coordinator::partition_of;
 use security::{Operation, Resource};
 use transactions::{AddPartitions, Command, Partitions, Producer};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
@@ -15,7 +16,6 @@ use wire::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::ask;
 use crate::api::topics::auto_create::auto_create;
-use crate::coordinator::partition_of;
 use crate::request::Context;
 
 pub(crate) async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {

@@ -15,7 +15,6 @@ use wire::{EndTxnRequest, EndTxnResponse};
 use super::ask;
 use crate::node::Node;
 use crate::request::Context;
-use crate::tasks;
 
 /// After this time without its markers, a commit fails with a retriable error.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);

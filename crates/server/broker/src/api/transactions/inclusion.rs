@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinators::coordinator::partition_of;
 use transactions::{AddPartitions, Answer, Command, Partitions, Producer, VerifyPartitions};
 use types::{ErrorCode, NodeId, Str, TRANSACTION_STATE};
 use wire::AddPartitionsToTxnRequest;
 use wire::add_partitions_to_txn_request::{Topic, Transaction};
 
 use super::ask;
-use crate::coordinator::partition_of;
 use crate::node::Node;
 
 /// What the version of a request says about its client.

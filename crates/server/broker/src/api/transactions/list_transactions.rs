@@ -18,7 +18,6 @@ use wire::list_transactions_response::TransactionState;
 use wire::{ListTransactionsRequest, ListTransactionsResponse};
 
 use crate::request::Context;
-use crate::tasks;
 
 /// The most memory that a client's expression may take, in bytes.
 const PATTERN_BYTES: usize = 1024 * 1024;

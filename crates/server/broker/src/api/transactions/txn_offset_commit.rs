@@ -8,7 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use coordinators::coordinator::{Terms, partition_of};
 use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic};
+use mirrors::epoch_to_commit;
 use security::{Operation, Resource};
 use transactions::{Partitions, Producer};
 use types::{CONSUMER_OFFSETS, ErrorCode, Str};
@@ -17,8 +19,6 @@ use wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::ask::UNEXPECTED;
 use super::inclusion::{Inclusion, include};
-use crate::coordinator::{Terms, partition_of};
-use crate::mirrors::epoch_to_commit;
 use crate::request::Context;
 
 /// Offsets carry no sequence number.

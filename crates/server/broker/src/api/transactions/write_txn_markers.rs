@@ -5,6 +5,7 @@
 //! Version notes: 2+ says the version of transactions, on which depends whether the present epoch may come again (KIP-1228).
 //! Authorization: Alter or ClusterAction on the cluster.
 
+use coordinators::coordinator::{Marker, Written};
 use security::{Operation, Resource};
 use transactions::Producer;
 use types::{CONSUMER_OFFSETS, ErrorCode, is_internal};
@@ -12,7 +13,6 @@ use wire::write_txn_markers_request::Marker as Asked;
 use wire::write_txn_markers_response::{Marker as Told, Partition, Topic};
 use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use crate::coordinator::{Marker, Written};
 use crate::request::Context;
 
 /// One try waits so long for replicas and disks; the coordinator asks again.

@@ -9,10 +9,10 @@ use config::Settings;
 use metadata::image::feature_record;
 use quorum::SnapshotId;
 use records::MetadataRecord;
+use replicas::checkpoint::Checkpoint;
+use replicas::format::Format;
 use runtime::{Clock, Disk, Random};
 
-use crate::format::Format;
-use crate::kraft::checkpoint::Checkpoint;
 use crate::lifecycle::{Server, ServerOptions};
 
 const LOG: &str = "/a/__cluster_metadata-0/00000000000000000000.log";

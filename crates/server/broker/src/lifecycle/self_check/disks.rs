@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller::fitness::Symptom;
 use runtime::{Call, Calls, DeviceWork, Disk, Open};
 use storage::{LogDirectory, Room};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -17,9 +18,7 @@ use types::{Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
 
 use super::{CALM_INTERVAL, MAX_SATURATED_WAIT, TEST_INTERVAL};
-use crate::fitness::Symptom;
 use crate::node::Node;
-use crate::tasks;
 
 const PROBE_FILE: &str = "vltava-probe";
 /// A device that moves this much is working, also if a throttle keeps it idle for most of the time.

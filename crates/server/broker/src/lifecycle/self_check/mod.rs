@@ -1,5 +1,5 @@
 //! The node checks whether it can do its work: its disks respond and have space, it applies the metadata, and it can
-//! write to the object store. `crate::fitness` judges the symptoms and reports them.
+//! write to the object store. `controller::fitness` judges the symptoms and reports them.
 //!
 //! The checks run on a thread of their own and never wait for what they check. Ages are sums of the intervals between
 //! checks, so a pause of the whole process is no symptom.
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use controller::fitness::{Judge, Symptom};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use types::{NO_OFFSET, Offset, Str, Uuid};
@@ -19,9 +20,7 @@ use wire::fitness::{Cause, Problem, Stage};
 
 use self::disks::DiskCheck;
 use self::object_store::StoreCheck;
-use crate::fitness::{Judge, Symptom};
 use crate::node::Node;
-use crate::tasks;
 
 /// The interval of a node without others, of one in a cluster, and of one that has a symptom or knows of a problem.
 const ALONE_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use object_storage::wal::Wal;
+use replicas::live_config::is_enabled;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::TEST_INTERVAL;
-use crate::live_config::is_enabled;
 use crate::node::Node;
-use crate::tasks;
-use crate::wal::Wal;
 
 /// Uploads are late if none of those in flight has ended for this long.
 const LATE_AFTER: Duration = Duration::from_secs(1);

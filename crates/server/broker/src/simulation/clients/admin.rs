@@ -11,7 +11,6 @@ use wire::{
 use super::{Client, Worker, code, operator, reader};
 use crate::simulation::history::{Place, violated};
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 /// A topic that comes and goes.
 const PASSING: &str = "passing";

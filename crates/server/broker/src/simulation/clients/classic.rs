@@ -11,7 +11,6 @@ use super::committer::{INPUT, commit};
 use super::{Client, Worker, code, is_passing};
 use crate::simulation::history::Member;
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 const SESSION_MS: i32 = 10_000;
 const REBALANCE_MS: i32 = 4_000;

@@ -7,7 +7,6 @@ use wire::{OffsetCommitRequest, OffsetFetchRequest};
 
 use super::{Client, DELIVERY, code, is_passing};
 use crate::simulation::history::Member;
-use crate::tasks;
 
 /// The topic that groups read.
 pub(in crate::simulation) const INPUT: &str = "input";

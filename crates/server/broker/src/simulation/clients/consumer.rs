@@ -11,7 +11,6 @@ use super::committer::{INPUT, commit};
 use super::{Client, Worker, code, is_passing};
 use crate::simulation::history::Member;
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 /// So long a member may be silent.
 const SESSION_MS: u64 = 10_000;

@@ -28,7 +28,6 @@ use super::connection::{Broken, Connection};
 use super::history::SharedHistory;
 use super::network::Network;
 use super::script::Deed;
-use crate::tasks;
 pub(super) use routes::Target;
 use routes::{Routed, Routes};
 

@@ -9,7 +9,6 @@ use wire::{
 
 use super::{Client, code};
 use crate::simulation::network::CONTROLLER_PORT;
-use crate::tasks;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -17,7 +17,6 @@ use super::reader::Found;
 use super::{Client, Target, Worker, admin, code};
 use crate::simulation::history::{Delivery, Place, violated};
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 pub(in crate::simulation) const GROUP: &str = "queue";
 pub(in crate::simulation) const DEAD_LETTERS: &str = "dlq.queue";

@@ -16,7 +16,6 @@ use super::writer::produce;
 use super::{Client, DELIVERY, Worker, code, is_passing};
 use crate::simulation::history::Place;
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 /// Transactions stay open for so long at the most.
 pub(in crate::simulation) const TIMEOUT_MS: i32 = 15_000;

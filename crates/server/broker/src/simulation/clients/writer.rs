@@ -11,7 +11,6 @@ use wire::{InitProducerIdRequest, ProduceRequest};
 use super::{Client, DELIVERY, Worker, code, is_passing};
 use crate::simulation::history::Place;
 use crate::simulation::script::Deed;
-use crate::tasks;
 
 /// As many as a producer may have on the way without losing their order.
 const IN_FLIGHT: usize = 5;

@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use replicas::format::Format;
 use runtime::Random;
 use types::NodeId;
 
@@ -32,7 +33,6 @@ use super::script::{COMPACTED, Cut};
 use super::shape::{LOG_DIR, METADATA_DIR, Shape};
 use super::timing_faults::TimingFaults;
 use super::world::World;
-use crate::format::Format;
 use plan::{DiskFault, End, Plan, Prelude, Victim};
 use records::{Held, Written};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use object_storage::wal::Restored;
 use runtime::Random;
 use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
 
@@ -14,10 +15,11 @@ use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::tiered::scenarios::{committed, put, transact};
 use crate::simulation::world::World;
-use crate::wal::{Restore, Restored};
 
 fn dry_run(world: &mut World, verify_bytes: Option<u64>) -> Option<Restored> {
-    world.prepare_restore(Restore { dry_run: true, verify_bytes, ..Restore::default() }).ok().map(|it| it.0)
+    let mut restore = super::restore::dry_run();
+    restore.verify_bytes = verify_bytes;
+    world.prepare_restore(restore).ok().map(|it| it.0)
 }
 
 /// With the same seed, new segments would get the ids of the old ones.
@@ -302,7 +304,7 @@ fn unclean_election_rebuilds_a_partition_whose_disks_were_all_replaced() {
         world.write(A, "newest");
         replicas.iter().for_each(|it| world.kill(*it));
         if replicas.len() == 3 {
-            world.invariants.forget_records(crate::remote::CATALOG_TOPIC, 0);
+            world.invariants.forget_records(object_storage::remote::CATALOG_TOPIC, 0);
         }
         replicas.iter().for_each(|it| world.replace_disk(*it, &world.shape.format_of(*it)));
         replicas.iter().for_each(|it| world.restart(*it));

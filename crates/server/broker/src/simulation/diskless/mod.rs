@@ -17,6 +17,9 @@ mod restore;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use object_storage::wal::{Restore, RestoreError, Restored};
+use replicas::format::Format;
+use replicas::partition::Partition;
 use store::Faults;
 use tiering::rebuild::{Plan, Span, plan};
 use tiering::wal::{Directory, Key, Mark, ObjectId, Section, batches_in, decode_marks};
@@ -28,9 +31,6 @@ use super::clients::{admin, operator};
 use super::script::{COMPACTED, cluster_script};
 use super::shape::Shape;
 use super::world::World;
-use crate::format::Format;
-use crate::partition::Partition;
-use crate::wal::{Restore, RestoreError, Restored};
 
 const DISKLESS: &[(&str, &str)] = &[("diskless.enable", "true")];
 const TOPICS: [(&str, i32); 3] = [("orders", 3), ("scrap", 1), (COMPACTED, 1)];
@@ -143,10 +143,11 @@ impl World {
         shape.nodes().for_each(|id| world.plan_start(id, u64::from(u32::MAX)));
         let brokers: Vec<NodeId> = if shape.brokers == self.shape.brokers { Vec::new() } else { shape.brokers.clone() };
         for id in shape.nodes() {
-            let format = Format { cluster_id: cluster_id.to_owned(), ..shape.format_of(id) };
-            let (report, format) = world
-                .prepare_restore(Restore { format, brokers: brokers.clone(), accept_loss, ..Restore::default() })
-                .unwrap();
+            let mut restore = Restore::default();
+            restore.format = Format { cluster_id: cluster_id.to_owned(), ..shape.format_of(id) };
+            restore.brokers = brokers.clone();
+            restore.accept_loss = accept_loss;
+            let (report, format) = world.prepare_restore(restore).unwrap();
             world.replace_disk(id, &format.unwrap_or_else(|| panic!("W1: {report:?}")));
         }
         shape.nodes().for_each(|id| world.plan_start(id, 0));

@@ -172,7 +172,7 @@ fn outage_stops_only_mode_never_and_keeps_the_isr() {
     let mut client = world.client("classic");
     let slowest = world.complete(async move {
         admin::create(&mut client, "classic", 3, &[]).await;
-        crate::tasks::sleep(Duration::from_secs(1)).await;
+        tasks::sleep(Duration::from_secs(1)).await;
         let began = client.now_ms();
         for number in 0..3 {
             let response =

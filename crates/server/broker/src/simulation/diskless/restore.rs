@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use batch::BatchBuilder;
+use object_storage::wal::{Restore, RestoreError};
+use replicas::format::Format;
 use store::Faults;
 use types::{ErrorCode, NodeId};
 use wire::{EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest, offset_commit_request};
 
 use super::replication::diskless;
 use super::{DISKLESS, with_store};
-use crate::format::Format;
 use crate::simulation::clients::{admin, committer, produce};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, batch, cluster, shape};
 use crate::simulation::shape::Shape;
 use crate::simulation::world::World;
-use crate::wal::{Restore, RestoreError};
 
 impl World {
     pub(super) fn restored(&self) -> World {
@@ -59,8 +59,16 @@ impl World {
     }
 }
 
+pub(super) fn dry_run() -> Restore {
+    let mut restore = Restore::default();
+    restore.dry_run = true;
+    restore
+}
+
 fn restore_as(cluster_id: &str) -> Restore {
-    Restore { format: Format { cluster_id: cluster_id.to_owned(), ..Format::default() }, ..Restore::default() }
+    let mut restore = Restore::default();
+    restore.format = Format { cluster_id: cluster_id.to_owned(), ..Format::default() };
+    restore
 }
 
 #[test]
@@ -164,9 +172,7 @@ fn missing_or_corrupt_segments_and_backups_are_a_loss_and_deleted_records_are_no
         world.write(A, value);
     }
     world.run_for(20_000);
-    let is_loss = |world: &mut World| {
-        world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0.has_loss()
-    };
+    let is_loss = |world: &mut World| world.prepare_restore(dry_run()).unwrap().0.has_loss();
     let before = world.bucket.objects();
     for name in before.keys().filter(|name| name.contains("/0/00000000000000000000-")) {
         world.bucket.remove(name);
@@ -183,12 +189,12 @@ fn missing_or_corrupt_segments_and_backups_are_a_loss_and_deleted_records_are_no
     }
     world.replica(A).unwrap().delete_records(1).unwrap();
     world.run_for(1_000);
-    let report = world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0;
+    let report = world.prepare_restore(dry_run()).unwrap().0;
     assert!(!report.has_loss() && report.partitions[0].offsets == (1..3), "{report:?}");
     let mut client = world.client("admin");
     world.complete(async move {
         admin::create(&mut client, "newer", 1, DISKLESS).await;
-        crate::tasks::sleep(Duration::from_secs(1)).await;
+        tasks::sleep(Duration::from_secs(1)).await;
         client.ask(11, &produce(&("newer".to_owned(), 0), batch("record"), None)).await.unwrap();
     });
     let newer =
@@ -211,7 +217,7 @@ fn records_that_were_deleted_by_disabling_tiering_are_not_restored() {
         world.run_for(2_000);
     }
     assert!(!world.wal_objects().is_empty());
-    let report = world.prepare_restore(Restore { dry_run: true, ..Restore::default() }).unwrap().0;
+    let report = world.prepare_restore(dry_run()).unwrap().0;
     assert!(!report.has_loss() && report.partitions[0].offsets == (1..1), "{report:?}");
 }
 
@@ -227,7 +233,7 @@ fn acknowledged_commit_is_restored_and_an_open_transaction_is_aborted() {
         let mut client = world.client(id);
         world.complete(async move {
             admin::find_coordinator(&mut client, 1).await;
-            crate::tasks::sleep(Duration::from_secs(1)).await;
+            tasks::sleep(Duration::from_secs(1)).await;
             let init = InitProducerIdRequest {
                 transactional_id: Some(id.into()),
                 transaction_timeout_ms: 60_000,

@@ -35,13 +35,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinators::coordinator::partition_of;
 use parking_lot::Mutex;
 use runtime::Clock;
 use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::clients::Target;
 use super::shape::INTERNAL_PARTITIONS;
-use crate::coordinator::partition_of;
 
 /// A partition: its topic's name and its number.
 pub(super) type Place = (String, i32);

@@ -5,12 +5,12 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use replicas::partition::gaps;
 use runtime::{Open, Random};
 use types::{NodeId, Offset};
 use wire::{UnknownTags, fetch_response};
 
 use super::{COMPACTED, busy_shape, bytes, churn, filled, flip, is_corrupt, put, segments, strays};
-use crate::partition::gaps;
 use crate::simulation::clients::{operator, produce, reader};
 use crate::simulation::damage::Damage;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, batch, cluster};

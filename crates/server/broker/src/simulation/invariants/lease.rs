@@ -9,7 +9,6 @@ use types::{LeaderEpoch, NodeId, Uuid};
 use crate::node::Node;
 use crate::simulation::history::violated;
 use crate::simulation::machine::Machine;
-use crate::tasks;
 
 /// The time between two checks of a node.
 const INTERVAL: Duration = Duration::from_millis(500);

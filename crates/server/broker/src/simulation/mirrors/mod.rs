@@ -16,7 +16,11 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches};
 use config::Settings;
+use replicas::format::Format;
+use replicas::partition::Partition;
+use replicas::peers::{Address, Dialed, PeerError, Role, Transport};
 use runtime::Random;
+use tasks::BoxFuture;
 use types::test_size::is_short;
 use types::{ErrorCode, NodeId, Offset};
 use vltava_client::ClientConfig;
@@ -31,10 +35,6 @@ use super::network::Network;
 use super::shape::Shape;
 use super::transport::Dialer;
 use super::world::World;
-use crate::format::Format;
-use crate::partition::Partition;
-use crate::peers::{Address, Dialed, PeerError, Role, Transport};
-use crate::tasks::BoxFuture;
 
 /// The host from which the other cluster's nodes seem to connect.
 pub(super) const FOREIGN_HOST: NodeId = 99;

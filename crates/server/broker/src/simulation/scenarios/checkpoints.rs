@@ -19,7 +19,7 @@ fn busy_logs_take_their_checkpoints_a_few_at_a_time() {
     let partitions = world.machine(1).node().unwrap().broker().partitions.topic(TOPIC).unwrap().partitions();
     let mut done = 0;
     for _ in 0..25 {
-        world.complete(crate::tasks::sleep(Duration::from_secs(5)));
+        world.complete(tasks::sleep(Duration::from_secs(5)));
         let before =
             std::mem::replace(&mut done, partitions.iter().filter(|it| it.log().recovery_point() == 1).count());
         assert!(done - before <= 5, "from {before} to {done} logs in one step");

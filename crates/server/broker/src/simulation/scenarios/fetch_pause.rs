@@ -2,7 +2,6 @@
 //! records, and a parked one gives way to FindCoordinator.
 
 use super::*;
-use crate::tasks;
 
 /// Writes a record to each of `active` partitions and fetches them, ten times. Returns the virtual time that this took.
 fn run(max_pause_ms: &'static str, active: i32) -> Duration {

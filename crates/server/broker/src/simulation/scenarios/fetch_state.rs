@@ -76,7 +76,7 @@ fn run(seed: u64) {
                     admin::create(&mut client, TOPIC, PARTITIONS, &[]).await;
                 }
             }
-            crate::tasks::sleep(Duration::from_millis(600)).await;
+            tasks::sleep(Duration::from_millis(600)).await;
             let changed = offsets.clone().into_iter().filter(|(it, offset)| before.get(it) != Some(offset)).collect();
             let forgotten =
                 fetch_request::ForgottenTopicsData { topic: TOPIC.into(), partitions: forgotten, ..Default::default() };

@@ -64,7 +64,7 @@ impl World {
         // The client may try a stopped broker first.
         self.complete(async move {
             while !client.ask(0, &request).await.is_ok_and(|response| response.error_code == 0) {
-                crate::tasks::sleep(crate::tasks::millis(100)).await;
+                tasks::sleep(tasks::millis(100)).await;
             }
         });
     }

@@ -1,6 +1,7 @@
 //! The coordinators of share groups on three brokers: initialization, failover, pruning and administration.
 
 use ::shares::coordinator::{OrderId, ShareKey};
+use coordinators::coordinator::partition_of;
 use types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, Str};
 use wire::{
     Message, Request, alter_share_group_offsets_request as alter, delete_share_group_offsets_request as delete,
@@ -8,7 +9,6 @@ use wire::{
 };
 
 use super::*;
-use crate::coordinator::partition_of;
 
 const GROUP: Str = Str::from_static("g");
 const PARTITIONS: i32 = 4;

@@ -1,6 +1,7 @@
 //! Requests for `__remote_log_metadata`, and the loss of its records.
 
 use batch::BatchBuilder;
+use object_storage::remote::CATALOG_TOPIC;
 use tiering::State;
 use types::ErrorCode;
 use wire::{CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest};
@@ -8,7 +9,6 @@ use wire::{create_partitions_request, create_topics_request, delete_records_requ
 
 use super::scenarios::{committed, drain, put};
 use super::{TIERED, configure, segment_objects, with_store};
-use crate::remote::CATALOG_TOPIC;
 use crate::simulation::clients::{admin, code, operator, produce};
 use crate::simulation::connection::Connection;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};

@@ -12,7 +12,6 @@ use super::scenarios::{committed, drain, put, start, transact};
 use super::{Auditor, TIERED, configure, segment_objects};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
 use crate::simulation::world::World;
-use crate::tasks;
 
 const COMPACTED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),

@@ -2,6 +2,7 @@
 
 use batch::{BatchBuilder, EndTransactionMarker};
 use bytes::Bytes;
+use object_storage::remote::{CATALOG_TOPIC, RemoteError};
 use storage::Origin;
 use store::Faults;
 use tiering::{LOG_SUFFIX, Owner};
@@ -9,7 +10,6 @@ use types::{ErrorCode, NodeId, Offset};
 use wire::{DeleteTopicsRequest, FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request};
 
 use super::{Auditor, TIERED, configure, segment_objects, with_store};
-use crate::remote::{CATALOG_TOPIC, RemoteError};
 use crate::simulation::clients::reader::{self, What};
 use crate::simulation::clients::{admin, code, is_passing, produce};
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS, cluster, shape};
@@ -144,7 +144,7 @@ fn list(world: &mut World, timestamp: i64) -> Offset {
 
 fn delete_topic(world: &mut World, name: &str) {
     let (mut client, request) = (
-        world.client(crate::kraft::catalog_topic::ADMIN_CLIENT_ID),
+        world.client(object_storage::catalog_topic::ADMIN_CLIENT_ID),
         DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 5_000, ..Default::default() },
     );
     world.complete(async move { while client.ask(5, &request).await.is_err() {} });

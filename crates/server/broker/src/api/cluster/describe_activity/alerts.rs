@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use replicas::partition::LaterStart;
 use security::{Operation, Resource};
 use storage::Truncation;
 use types::{NO_NODE, NodeId, TopicPartition};
@@ -10,9 +11,7 @@ use wire::log_alerts::{Alert, Partition as Named};
 use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
 
 use crate::node::Node;
-use crate::partition::LaterStart;
 use crate::request::Context;
-use crate::tasks;
 
 /// An alert names at most this many partitions.
 const MAX_NAMED: usize = 1_000;
@@ -113,7 +112,7 @@ fn examine_logs(node: &Node) -> (Found, bool) {
         if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
             add("missing-records", NO_NODE, name, partition.log().path().display().to_string());
         }
-        for broker in crate::compaction::awaited(&image, partition) {
+        for broker in replicas::compaction::awaited(&image, partition) {
             add("compaction-waits", broker, name, String::new());
         }
     });

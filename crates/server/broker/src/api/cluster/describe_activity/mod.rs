@@ -11,6 +11,7 @@ mod mirrors;
 mod page;
 mod topics;
 
+use replicas::memory::NAMED_BYTES;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::activity_tags::{self, GROUPS_OF_TOPIC, PRINCIPAL};
@@ -19,7 +20,6 @@ use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use self::page::Selection;
 use crate::activity::SAMPLE_INTERVAL_MS;
-use crate::memory::NAMED_BYTES;
 use crate::node::Node;
 use crate::request::Context;
 

@@ -1,0 +1,255 @@
+//! What the controller must know about configuration keys, from the one table of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use config::{BrokerLayers, ConfigError, Scope, Settings};
+use metadata::controller::{ConfigRules, EffectiveConfig};
+use metadata::image::{Configs, ResourceType};
+use metadata::{ClusterImage, ConfigResource, Refusal};
+use object_storage::catalog_topic::{self, CATALOG_TOPIC};
+use replicas::live_config::{LiveConfig, in_file};
+use security::jaas::LoginModule;
+use security::sasl::Mechanism;
+use types::{ErrorCode, Str};
+
+use crate::telemetry::Subscription;
+
+/// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
+const LONGEST_DEFAULT: usize = 512;
+
+/// The table of keys, with this node's settings for the defaults.
+#[derive(Debug)]
+pub(crate) struct KeyTable {
+    settings: Arc<Settings>,
+}
+
+impl KeyTable {
+    pub(crate) fn new(settings: Arc<Settings>) -> KeyTable {
+        KeyTable { settings }
+    }
+
+    /// Whoever is told that a mechanism is gone must not find that it still lets people in.
+    fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
+        const KEY: &str = "sasl.enabled.mechanisms";
+        let mut with_sasl = self.settings.listeners().all.iter().filter(|it| it.security_protocol.has_sasl());
+        let differs =
+            |name: &str| changed.listener_value(name, None, KEY) != self.settings.listener_value(name, None, KEY);
+        let Some(listener) = with_sasl.find(|listener| differs(&listener.name)) else { return Ok(()) };
+        let message = format!(
+            "{KEY} of listener {} cannot be changed dynamically: edit the configuration file and restart; if it was \
+             set dynamically, delete the dynamic config",
+            listener.name
+        );
+        Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    }
+
+    fn default_of(&self, name: &str) -> Option<String> {
+        in_file(&self.settings, name)
+    }
+}
+
+fn scope_of(kind: ResourceType) -> Option<Scope> {
+    match kind {
+        ResourceType::TOPIC => Some(Scope::Topic),
+        ResourceType::BROKER => Some(Scope::Broker),
+        ResourceType::GROUP => Some(Scope::Group),
+        _ => None,
+    }
+}
+
+fn plain(configs: &Configs) -> BTreeMap<String, String> {
+    configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
+}
+
+/// A login module must be Kafka's own: that of the mechanism in the key, or of any that is served where the key names none. With others, whoever
+/// could change settings had Kafka's nodes fetch code and run it (CVE-2025-27819). The refusal shows no option: there are passwords among them.
+fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
+    let Some(before) = name.strip_suffix("sasl.jaas.config").filter(|it| it.is_empty() || it.ends_with('.')) else {
+        return Ok(());
+    };
+    let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
+    let refused = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
+    if config::has_variable(value) {
+        return Err(refused(
+            "config provider variables are resolved only in the node's configuration file: use the literal value"
+                .to_owned(),
+        ));
+    }
+    let modules = LoginModule::parse(value).map_err(|error| refused(error.to_string()))?;
+    let is_served = |module: &LoginModule| {
+        let mut meant = Mechanism::ALL.iter().filter(|it| of_key.is_none_or(|mechanism| mechanism == **it));
+        meant.any(|it| it.login_module() == module.class)
+    };
+    match modules.iter().find(|module| !is_served(module)) {
+        Some(module) => Err(refused(format!("the login module {} is not supported for this key", module.class))),
+        None => Ok(()),
+    }
+}
+
+impl ConfigRules for KeyTable {
+    fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
+        if resource.kind == ResourceType::CLIENT_METRICS {
+            return Subscription::parse(&resource.name, configs).map(drop);
+        }
+        let refused = |error: ConfigError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
+        let Some(scope) = scope_of(resource.kind) else {
+            let message = "configs of this resource type cannot be altered";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        };
+        for (name, value) in configs {
+            let checked = match scope {
+                Scope::Broker => config::validate_broker_change(name, value, resource.name.is_empty()),
+                scope => config::validate(scope, name, value),
+            };
+            match checked {
+                // Kafka keeps broker keys that it does not know: plug-ins read them.
+                Err(ConfigError::Unknown { .. }) if scope == Scope::Broker => {}
+                checked => checked.map_err(refused)?,
+            }
+            if scope == Scope::Broker {
+                check_login(name, value)?;
+            }
+        }
+        if scope == Scope::Broker {
+            // Each value fits its key; all of them must fit together, or the node would pass some over.
+            match self.settings.overlaid(&plain(configs), &BTreeMap::new()) {
+                Ok(together) => self.check_mechanisms(&together)?,
+                Err(errors) => errors.into_iter().next().map_or(Ok(()), |error| Err(refused(error)))?,
+            }
+        }
+        if scope == Scope::Group {
+            config::validate_group(&plain(configs), |name| self.default_of(name)).map_err(refused)?;
+        }
+        if scope == Scope::Topic {
+            config::validate_topic(&plain(configs), |name| self.default_of(name)).map_err(refused)?;
+        }
+        Ok(())
+    }
+
+    fn check_new(&self, kind: ResourceType, name: &str, value: &str) -> Result<(), Refusal> {
+        let checked = scope_of(kind).map_or(Ok(()), |scope| config::check_supported(scope, name, value));
+        checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
+    }
+
+    fn check_transition(
+        &self,
+        resource: &ConfigResource,
+        present: &Configs,
+        configs: &Configs,
+    ) -> Result<Vec<(Str, Str)>, Refusal> {
+        if resource.kind != ResourceType::TOPIC {
+            return Ok(Vec::new());
+        }
+        let implied = config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
+            .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        if resource.name == CATALOG_TOPIC {
+            return catalog_topic::check_configs(present, configs, &self.settings);
+        }
+        Ok(implied.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    fn is_list(&self, kind: ResourceType, name: &str) -> bool {
+        if kind == ResourceType::CLIENT_METRICS {
+            return Subscription::is_list(name);
+        }
+        let key = scope_of(kind).and_then(|scope| config::find(scope, name));
+        key.is_some_and(|key| key.kind == config::Kind::List)
+    }
+
+    fn default_value(&self, kind: ResourceType, name: &str) -> Option<Str> {
+        match scope_of(kind)? {
+            Scope::Topic => {
+                let nothing = BTreeMap::new();
+                let layers =
+                    BrokerLayers { dynamic_broker: &nothing, dynamic_default: &nothing, settings: &self.settings };
+                config::resolve_topic(name, &nothing, &layers)?.value.map(Str::from)
+            }
+            Scope::Broker => self.default_of(name).map(Str::from),
+            Scope::Group => config::find(Scope::Group, name)?.default_text().map(Str::from),
+        }
+    }
+
+    fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
+        let live = LiveConfig::of(image, self.settings.node_id());
+        let layers = live.layers(&self.settings);
+        let set = plain(configs);
+        let mut effective: Vec<EffectiveConfig> = config::keys(Scope::Topic)
+            .filter(|key| key.importance != config::Importance::Internal)
+            .filter(|key| self.settings.lists(key) || set.contains_key(key.name))
+            .filter_map(|key| config::resolve_topic(key.name, &set, &layers))
+            .map(|resolved| EffectiveConfig {
+                value: resolved
+                    .value
+                    .filter(|value| value.len() <= LONGEST_DEFAULT || set.contains_key(&resolved.name[..]))
+                    .map(Str::from),
+                name: Str::from(resolved.name),
+                read_only: resolved.read_only,
+                source: resolved.source.code(),
+                is_sensitive: resolved.sensitive,
+            })
+            .collect();
+        effective.sort_by(|one, other| one.name.cmp(&other.name));
+        effective
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_a_node_fit_together() {
+        let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
+        let check = |pairs: &[(&str, &str)]| {
+            let configs = pairs.iter().map(|(name, value)| (Str::from(*name), Str::from(*value))).collect();
+            rules.check(&ConfigResource::cluster(), &configs).map_err(|refusal| refusal.code)
+        };
+        let nobody = ("max.connections.per.ip", "0");
+        assert_eq!(check(&[nobody]), Err(ErrorCode::InvalidConfig), "it would turn everybody away");
+        assert_eq!(check(&[nobody, ("max.connections.per.ip.overrides", "127.0.0.1:5")]), Ok(()));
+    }
+
+    #[test]
+    fn the_mechanisms_of_a_listener_stay_what_they_are() {
+        let mut pairs = Settings::zero_configuration_properties();
+        let own = [
+            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+            ("inter.broker.listener.name", "PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "PLAIN"),
+        ];
+        pairs.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let rules = KeyTable::new(Arc::new(Settings::from_properties(&pairs).unwrap().0));
+        for key in ["sasl.enabled.mechanisms", "listener.name.plaintext.sasl.enabled.mechanisms"] {
+            let check = |value: &str| {
+                rules.check(&ConfigResource::broker(1), &Configs::from([(Str::from(key), Str::from(value))]))
+            };
+            assert_eq!(check("PLAIN"), Ok(()));
+            assert!(check("SCRAM-SHA-256").is_err_and(|refusal| refusal.message.contains("restart")), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_login_module_is_one_of_kafkas_for_what_is_served() {
+        let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
+        let check = |name: &str, value: &str| {
+            rules.check(&ConfigResource::broker(1), &Configs::from([(Str::from(name), Str::from(value))]))
+        };
+        let key = "listener.name.outside.plain.sasl.jaas.config";
+        let own = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"a-secret\";";
+        assert_eq!(check(key, own), Ok(()));
+        let fetched = "com.sun.security.auth.module.JndiLoginModule required user.provider.url=\"ldap://a-secret\";";
+        for (name, value) in [
+            (key, fetched.to_owned()),
+            ("sasl.jaas.config", fetched.to_owned()),
+            (key, own.replace("plain.Plain", "scram.Scram")),
+            (key, format!("{own} {fetched}")),
+            (key, own.replace(';', "")),
+            (key, own.replace("a-secret", "${env:PASSWORD}")),
+        ] {
+            let refused = check(name, &value).expect_err("it is refused");
+            assert_eq!(refused.code, ErrorCode::InvalidConfig);
+            assert!(refused.message.contains(name) && !refused.message.contains("a-secret"), "{}", refused.message);
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Grants of the acknowledgement lease (`partition/ack_lease.rs`), as pure state. They travel with the probes.
+//!
+//! ```text
+//!  voter  ── probe: the stamp of the last response ──▶ active controller   a majority of stamps confirms it
+//!  broker ◀── response: stamp, metadata offset, duration ── active controller
+//! ```
+//!
+//! Every lease counts from a moment at which its holder sent something. A message that has waited in a socket during a
+//! pause or a cut therefore grants nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metadata::controller::MAX_BROKERS;
+use replicas::peers::Role;
+use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
+use wire::{ProbeResponse, UnknownTags};
+
+use super::machine::{TIMEOUT, Target, View};
+
+/// In a voter's probe and in the active controller's response: the controller's monotonic clock in milliseconds.
+const STAMP_TAG: u32 = 10031;
+/// In a response: the metadata offset that the broker must have applied before the lease starts.
+const OFFSET_TAG: u32 = 10032;
+/// In a response: the milliseconds for which the controller vouches.
+const DURATION_TAG: u32 = 10033;
+/// A voter that has sent a new controller no stamp after this many ticks takes no part. A controller that is cut off
+/// resigns earlier.
+const INTRODUCTION_TICKS: u32 = 10 * TIMEOUT;
+
+/// When a voter last followed this controller.
+#[derive(Clone, Copy, Debug, Default)]
+struct Confirmation {
+    /// The time of the response that its probe echoes.
+    stamp: Duration,
+    /// The arrival of that probe, or the time at which it was due if that is earlier.
+    probed: Duration,
+}
+
+/// One node's part in the grants.
+#[derive(Debug, Default)]
+pub(super) struct Grants {
+    interval: Duration,
+    controller: Option<(NodeId, LeaderEpoch)>,
+    is_active: bool,
+    is_voter: bool,
+    voters: usize,
+    /// The ticks since the controller changed.
+    ticks: u32,
+    /// The voters that echo stamps. Apache Kafka and earlier builds do not.
+    confirmations: BTreeMap<NodeId, Confirmation>,
+    /// The stamp of the controller's last response.
+    stamp: Option<i64>,
+    /// A voter that has suspected the controller may have voted for a successor, so it confirms nothing for a while.
+    confirms_from: Duration,
+    /// The brokers that this controller is about to fence. `true` marks those for which it has decided.
+    fencing: BTreeMap<NodeId, bool>,
+    /// The end of a lease that starts when this node has applied the metadata offset.
+    offered: Option<(Offset, Duration)>,
+}
+
+impl Grants {
+    pub(super) fn new(interval: Duration) -> Grants {
+        Grants { interval, ..Grants::default() }
+    }
+
+    /// 240 ms by default. A stamp is two intervals old when the next one returns.
+    fn duration(&self) -> Duration {
+        self.interval * 12 / 5
+    }
+
+    /// `decided` is the last offset in this node's metadata log. Returns the new end of this node's lease.
+    pub(super) fn tick(&mut self, now: Duration, view: &View, decided: Offset) -> Option<Duration> {
+        if self.controller != view.controller {
+            self.controller = view.controller;
+            self.ticks = 0;
+            self.confirmations.clear();
+            self.confirms_from = Duration::ZERO;
+            self.stamp = None;
+            self.offered = None;
+        }
+        self.ticks = self.ticks.saturating_add(1);
+        self.is_active = view.is_active;
+        self.is_voter = view.is_voter;
+        self.voters = view.voters;
+        self.fencing.retain(|_, is_decided| !*is_decided);
+        self.grant_own(now, decided, view.published_offset).or_else(|| self.take_offer(view.published_offset))
+    }
+
+    /// The active controller's own lease.
+    pub(super) fn grant_own(&mut self, now: Duration, decided: Offset, published: Offset) -> Option<Duration> {
+        let until = self.confirmed(now, |it| it.stamp) + self.duration();
+        if self.is_active { self.offer(decided, until, published) } else { None }
+    }
+
+    /// When a majority of the voters last followed this controller.
+    fn confirmed(&self, now: Duration, time: impl Fn(&Confirmation) -> Duration) -> Duration {
+        let Some(index) = (self.voters / 2).checked_sub(1) else { return now };
+        let mut times: Vec<_> = self.confirmations.values().map(time).collect();
+        times.sort_unstable_by(|one, other| other.cmp(one));
+        // Without enough voters that take part, Apache Kafka's timeouts replace the controller.
+        times.get(index).copied().unwrap_or(if self.ticks > INTRODUCTION_TICKS { now } else { Duration::ZERO })
+    }
+
+    fn offer(&mut self, offset: Offset, until: Duration, published: Offset) -> Option<Duration> {
+        // An earlier offer stays, so that a node which is always a little behind still gets a lease.
+        if offset <= published || self.offered.is_none() {
+            self.offered = Some((offset, until));
+        }
+        self.take_offer(published)
+    }
+
+    fn take_offer(&mut self, published: Offset) -> Option<Duration> {
+        self.offered.take_if(|(offset, _)| *offset <= published).map(|(_, until)| until)
+    }
+
+    fn is_controller(&self, target: Target) -> bool {
+        target.role == Role::Controller
+            && self.controller.is_some_and(|(id, epoch)| (id, i64::from(epoch)) == (target.node, target.epoch))
+    }
+
+    /// The tagged fields of a probe. `follows` says that this node's quorum has a leader.
+    pub(super) fn probe_tags(&self, now: Duration, target: Target, follows: bool) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        if self.is_voter && target.role == Role::Controller {
+            let confirms = follows && self.is_controller(target) && now >= self.confirms_from;
+            write(&mut tags, STAMP_TAG, self.stamp.filter(|_| confirms).unwrap_or(-1));
+        }
+        tags
+    }
+
+    /// Handles a probe on the controller listener, and returns the tagged fields of the response.
+    pub(super) fn probed(&mut self, now: Duration, from: NodeId, probe: &UnknownTags, decided: Offset) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        if !self.is_active {
+            return tags;
+        }
+        match read(probe, STAMP_TAG) {
+            Some(ms) if self.confirmations.len() < MAX_BROKERS => {
+                let known = self.confirmations.entry(from).or_default();
+                let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
+                if let Some(stamp) = stamp.filter(|it| (known.stamp..=now).contains(it)) {
+                    *known = Confirmation { stamp, probed: now.min(stamp + self.interval) };
+                }
+            }
+            _ => drop(self.confirmations.remove(&from)),
+        }
+        let left = (self.confirmed(now, |it| it.probed) + self.duration()).saturating_sub(now);
+        write(&mut tags, STAMP_TAG, now.as_millis() as i64);
+        write(&mut tags, OFFSET_TAG, decided);
+        write(&mut tags, DURATION_TAG, if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 });
+        tags
+    }
+
+    /// Handles the response to a probe that was sent at `sent`. Returns the new end of this node's lease.
+    pub(super) fn responded(
+        &mut self,
+        from: Target,
+        sent: Duration,
+        response: &ProbeResponse,
+        published: Offset,
+    ) -> Option<Duration> {
+        if !self.is_controller(from) || response.metadata_offset == NO_OFFSET {
+            return None;
+        }
+        let tags = &response.unknown_tags;
+        self.stamp = read(tags, STAMP_TAG);
+        // An earlier build sends none of the fields.
+        let granted = read(tags, DURATION_TAG).map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
+        let offset = read(tags, OFFSET_TAG).unwrap_or(response.metadata_offset);
+        self.offer(offset, sent + granted.min(self.duration()), published)
+    }
+
+    /// The target takes no part in failure detection. If it is the controller, Apache Kafka's timing applies.
+    pub(super) fn unsupported(&mut self, target: Target) -> Option<Duration> {
+        self.is_controller(target).then_some(Duration::MAX)
+    }
+
+    pub(super) fn suspect_controller(&mut self, now: Duration) {
+        self.confirms_from = now + self.interval * TIMEOUT;
+    }
+
+    /// The broker gets no lease until the result is in the metadata log.
+    pub(super) fn begin_fencing(&mut self, broker: NodeId) {
+        self.fencing.insert(broker, false);
+    }
+
+    pub(super) fn end_fencing(&mut self, broker: NodeId) {
+        self.fencing.entry(broker).and_modify(|is_decided| *is_decided = true);
+    }
+}
+
+fn read(tags: &UnknownTags, tag: u32) -> Option<i64> {
+    let (_, bytes) = tags.as_slice().iter().find(|it| it.0 == tag)?;
+    bytes.first_chunk().copied().map(i64::from_be_bytes)
+}
+
+fn write(tags: &mut UnknownTags, tag: u32, value: i64) {
+    tags.push(tag, value.to_be_bytes().to_vec().into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONTROLLER: Target = Target { role: Role::Controller, node: 0, epoch: 1 };
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    /// The active controller, a voter and a broker that is no voter.
+    fn nodes() -> [Grants; 3] {
+        [0, 1, 2].map(|id| {
+            let mut grants = Grants::new(ms(100));
+            let view =
+                View { controller: Some((0, 1)), is_active: id == 0, is_voter: id < 2, voters: 3, ..View::default() };
+            grants.tick(ms(0), &view, 0);
+            grants
+        })
+    }
+
+    /// Returns the end of the prober's lease.
+    fn probe(nodes: &mut [Grants; 3], id: usize, sent: u64, arrived: u64) -> Option<Duration> {
+        let tags = nodes[id].probe_tags(ms(sent), CONTROLLER, true);
+        let unknown_tags = nodes[0].probed(ms(arrived), id as NodeId, &tags, 0);
+        let response = ProbeResponse { metadata_offset: 0, unknown_tags, ..Default::default() };
+        nodes[id].responded(CONTROLLER, ms(sent), &response, 0)
+    }
+
+    #[test]
+    fn controller_grants_no_lease_beyond_its_last_confirmation() {
+        let mut nodes = nodes();
+        probe(&mut nodes, 1, 1_000, 1_000);
+        assert_eq!(probe(&mut nodes, 1, 1_100, 1_100), Some(ms(1_340)));
+        assert_eq!(nodes[0].grant_own(ms(1_100), 0, 0), Some(ms(1_240)));
+        assert_eq!(probe(&mut nodes, 2, 1_200, 1_200), Some(ms(1_340)));
+        // The voter's probe has waited in a socket while the controller was paused.
+        probe(&mut nodes, 1, 1_200, 3_000);
+        assert_eq!(nodes[0].grant_own(ms(3_000), 0, 0), Some(ms(1_340)));
+        assert_eq!(probe(&mut nodes, 2, 3_000, 3_000), Some(ms(3_000)));
+        nodes[1].suspect_controller(ms(2_900));
+        probe(&mut nodes, 1, 3_100, 3_100);
+        assert_eq!(nodes[0].grant_own(ms(3_100), 0, 0), Some(ms(1_340)));
+    }
+
+    #[test]
+    fn broker_that_is_being_fenced_gets_no_lease() {
+        let mut nodes = nodes();
+        probe(&mut nodes, 1, 900, 900);
+        probe(&mut nodes, 1, 1_000, 1_000);
+        assert_eq!(probe(&mut nodes, 2, 1_000, 1_000), Some(ms(1_240)));
+        nodes[0].begin_fencing(2);
+        assert_eq!(probe(&mut nodes, 2, 1_010, 1_010), Some(ms(1_010)));
+    }
+
+    #[test]
+    fn controller_among_voters_that_take_no_part_vouches_alone() {
+        let mut grants = Grants::new(ms(100));
+        let view = View { controller: Some((0, 1)), is_active: true, voters: 3, ..View::default() };
+        let ends: Vec<_> = (10..=100).map(|tick| grants.tick(ms(tick * 100), &view, 0)).collect();
+        assert_eq!([ends[0], ends[90]], [Some(ms(240)), Some(ms(10_240))]);
+    }
+
+    #[test]
+    fn controller_of_an_earlier_build_grants_a_lease_once_its_offset_is_applied() {
+        let ([_, _, mut broker], response) = (nodes(), ProbeResponse { metadata_offset: 7, ..Default::default() });
+        assert_eq!(broker.responded(CONTROLLER, ms(1_000), &response, 6), None);
+        assert_eq!(broker.take_offer(7), Some(ms(1_240)));
+    }
+}

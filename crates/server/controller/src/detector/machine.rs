@@ -1,0 +1,427 @@
+//! The rules of failure detection as a pure machine. All times are multiples of the probe interval, an eighth of the
+//! timeout.
+//!
+//! A *member* is a node that this one hears from at every interval: on the active controller each node that takes part,
+//! and elsewhere the active controller. A *check* probes a broker's advertised address until that broker responds.
+//! Silence is measured on a clock that stands still while this node is paused or its serving threads are blocked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use machine::{Machine, Now};
+use metadata::controller::{BrokenLinks, FenceBroker, MAX_BROKERS};
+use replicas::peers::Role;
+use tasks::until_multiple;
+use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
+use wire::probe_request::SilentBroker;
+use wire::{ProbeRequest, ProbeResponse};
+
+/// After this many intervals of silence the controller asks witnesses to check a member.
+const LATE: u32 = 2;
+/// A longer gap between two ticks is a pause of this node.
+const PAUSE: u32 = 3;
+/// A check without a response for this long is reported. A node suspects nobody for as long after a pause.
+const REPORTED: u32 = 4;
+pub(super) const TIMEOUT: u32 = 8;
+/// The lease for taking writes outlasts an election of the controller. `grants.rs` has the one for acknowledging them.
+const LEASE: u32 = 2 * TIMEOUT;
+/// A check without a response for this long can replace a leader that is alive.
+pub(super) const UNREACHABLE: u32 = 4 * TIMEOUT;
+const FORGOTTEN: u32 = 10 * TIMEOUT;
+/// The brokers that check one late member.
+const WITNESSES: usize = 3;
+/// A controller that was replaced for its silence gets twice the timeout for this long.
+const DAMPING_PERIOD: Duration = Duration::from_secs(60);
+
+/// What this node knows of the cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) struct View {
+    /// The last known active controller.
+    pub(super) controller: Option<(NodeId, LeaderEpoch)>,
+    /// This node is the active controller now.
+    pub(super) is_active: bool,
+    pub(super) is_voter: bool,
+    pub(super) voters: usize,
+    /// The unfenced brokers and their epochs.
+    pub(super) brokers: BTreeMap<NodeId, i64>,
+    pub(super) broker_epoch: i64,
+    pub(super) published_offset: Offset,
+}
+
+/// A listener to probe. The epoch is the broker's, or the quorum's for a controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    pub(super) role: Role,
+    pub(super) node: NodeId,
+    pub(super) epoch: i64,
+}
+
+#[derive(Debug)]
+pub(super) enum Input {
+    /// `is_blocked` means that the threads which receive probes do not run.
+    Tick {
+        view: View,
+        is_blocked: bool,
+    },
+    /// A probe arrived on a listener of this role.
+    Probed(Role, ProbeRequest),
+    Responded {
+        target: Target,
+        sent: Duration,
+        response: ProbeResponse,
+    },
+    /// The target is alive and takes no part in failure detection.
+    Unsupported(Target),
+    /// A request to this broker failed or is late.
+    Check(NodeId),
+    /// The late response has arrived.
+    Reached(NodeId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Output {
+    ControllerLost(NodeId, LeaderEpoch),
+    Fence(FenceBroker),
+    /// The leader's lease ends at this moment.
+    Lease(Duration),
+}
+
+#[derive(Debug, Default)]
+struct Member {
+    heard: Duration,
+    broker_epoch: i64,
+    /// The longer of its interval and this node's.
+    interval: Duration,
+    /// Its failing checks: the epoch and the silence of each broker.
+    reports: BTreeMap<NodeId, (i64, Duration)>,
+    wants_probe: bool,
+    is_suspected: bool,
+}
+
+/// One node's failure detector.
+#[derive(Debug, Default)]
+pub(super) struct Detector {
+    id: NodeId,
+    is_broker: bool,
+    interval: Duration,
+    view: View,
+    last_tick: Duration,
+    /// All nodes tick at the same wall-clock times, so that the controller wakes once for their probes.
+    next_tick: Duration,
+    /// The time for which this node had been running at the last tick.
+    awake: Duration,
+    suspects_nobody_until: Duration,
+    is_blocked: bool,
+    members: BTreeMap<NodeId, Member>,
+    /// When each check began.
+    checks: BTreeMap<NodeId, Duration>,
+    /// The brokers that have responded to no probe since they were unfenced. Their readiness waits for one.
+    unprobed: BTreeSet<NodeId>,
+    unsupported: BTreeSet<Target>,
+    /// The nodes that have reached this process at its advertised address.
+    reached_by: BTreeSet<NodeId>,
+    damped_until: BTreeMap<NodeId, Duration>,
+    /// A lease that starts when this node has published the controller's metadata offset.
+    offered_lease: Option<(Offset, Duration)>,
+}
+
+impl Machine for Detector {
+    type Input = Input;
+    type Output = Output;
+
+    fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
+        let Now { monotonic: now, wall_ms } = now;
+        match input {
+            Input::Tick { view, is_blocked } => {
+                self.next_tick = now + until_multiple(wall_ms, self.interval);
+                self.tick(now, view, is_blocked, out);
+            }
+            Input::Probed(role, request) => self.probed(now, role, &request, out),
+            Input::Responded { target, sent, response } => self.responded(now, target, sent, &response, out),
+            Input::Unsupported(target) => {
+                self.unsupported.insert(target);
+                self.end_check(target);
+                if Some(target) == self.controller_target() {
+                    self.members.clear();
+                    self.offered_lease = None;
+                    out.push(Output::Lease(Duration::MAX));
+                }
+            }
+            Input::Check(broker) => self.begin_check(broker, self.awake_at(now)),
+            Input::Reached(broker) if self.unprobed.contains(&broker) => {}
+            Input::Reached(broker) => drop(self.checks.remove(&broker)),
+        }
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        Some(self.next_tick)
+    }
+}
+
+impl Detector {
+    pub(super) fn new(id: NodeId, is_broker: bool, interval: Duration) -> Detector {
+        Detector { id, is_broker, interval, ..Detector::default() }
+    }
+
+    fn was_paused(&self, now: Duration) -> bool {
+        self.is_blocked || now.saturating_sub(self.last_tick) > self.interval * PAUSE
+    }
+
+    fn awake_at(&self, now: Duration) -> Duration {
+        if self.was_paused(now) { self.awake } else { self.awake + now.saturating_sub(self.last_tick) }
+    }
+
+    /// After a pause, what this node knows and what waits in its sockets may be old.
+    fn is_recovering(&self, now: Duration) -> bool {
+        self.was_paused(now) || now < self.suspects_nobody_until
+    }
+
+    fn is_silent(&self, member: &Member, intervals: u32) -> bool {
+        self.awake.saturating_sub(member.heard) >= member.interval * intervals
+    }
+
+    fn tick(&mut self, now: Duration, view: View, is_blocked: bool, out: &mut Vec<Output>) {
+        self.is_blocked = is_blocked;
+        if self.was_paused(now) {
+            self.suspects_nobody_until = now + self.interval * REPORTED;
+        }
+        (self.awake, self.last_tick) = (self.awake_at(now), now);
+        self.apply(now, view);
+        self.members.retain(|_, it| self.awake.saturating_sub(it.heard) < it.interval * FORGOTTEN);
+        self.damped_until.retain(|_, until| now < *until);
+        if self.view.is_active && (self.view.voters <= 1 || self.members.is_empty()) {
+            out.push(Output::Lease(Duration::MAX));
+        }
+        self.take_lease(out);
+        self.suspect(now, out);
+    }
+
+    fn apply(&mut self, now: Duration, view: View) {
+        let before = std::mem::replace(&mut self.view, view);
+        if before.brokers != self.view.brokers {
+            self.checks.retain(|id, _| before.brokers.get(id) == self.view.brokers.get(id));
+            self.unsupported.retain(|it| it.role != Role::Broker || self.view.brokers.get(&it.node) == Some(&it.epoch));
+            self.unprobed.retain(|id| self.checks.contains_key(id));
+            for (id, epoch) in self.view.brokers.clone() {
+                if before.brokers.get(&id) != Some(&epoch) {
+                    self.begin_check(id, self.awake);
+                    self.unprobed.insert(id);
+                }
+            }
+        }
+        if before.controller == self.view.controller {
+            return;
+        }
+        self.unsupported.retain(|it| it.role == Role::Broker);
+        let previous = before.controller.and_then(|(id, _)| self.members.remove_entry(&id));
+        self.members.clear();
+        // The previous controller may be a broker too. Its silence so far counts for its successor and the witnesses.
+        let Some((id, member)) = previous.filter(|(_, it)| self.is_silent(it, REPORTED)) else { return };
+        self.damped_until.insert(id, now + DAMPING_PERIOD);
+        if self.view.is_active {
+            self.members.insert(id, Member { is_suspected: false, ..member });
+        } else {
+            self.checks.remove(&id);
+            self.begin_check(id, self.awake.saturating_sub(self.interval * REPORTED));
+        }
+    }
+
+    fn suspect(&mut self, now: Duration, out: &mut Vec<Output>) {
+        if self.is_recovering(now) {
+            return;
+        }
+        let silent = self.members.iter().filter(|(_, it)| !it.is_suspected && self.is_silent(it, TIMEOUT));
+        let due: Vec<_> = silent.filter_map(|(&id, member)| Some((id, self.suspicion(id, member)?))).collect();
+        for (id, output) in due {
+            self.members.entry(id).and_modify(|member| member.is_suspected = true);
+            out.push(output);
+        }
+    }
+
+    fn suspicion(&self, id: NodeId, member: &Member) -> Option<Output> {
+        if self.view.is_active {
+            let confirms = |witness: &Member| {
+                !self.is_silent(witness, LATE) && witness.reports.get(&id).is_some_and(|it| it.0 == member.broker_epoch)
+            };
+            let fence = FenceBroker { broker_id: id, broker_epoch: member.broker_epoch };
+            return self.members.values().any(confirms).then_some(Output::Fence(fence));
+        }
+        // The pre-vote finds the other witnesses.
+        let (_, epoch) = self.view.controller.filter(|it| it.0 == id)?;
+        let is_damped = self.damped_until.contains_key(&id) && !self.is_silent(member, 2 * TIMEOUT);
+        (!is_damped).then_some(Output::ControllerLost(id, epoch))
+    }
+
+    fn probed(&mut self, now: Duration, role: Role, request: &ProbeRequest, out: &mut Vec<Output>) {
+        let (from, heard) = (request.node_id, self.awake_at(now));
+        if (role == Role::Broker) == self.is_broker && self.reached_by.len() < MAX_BROKERS {
+            self.reached_by.insert(from);
+        }
+        if role == Role::Broker {
+            return;
+        }
+        if !self.view.is_active {
+            self.members.entry(from).and_modify(|it| (it.heard, it.is_suspected) = (heard, false));
+        } else if self.members.len() < MAX_BROKERS || self.members.contains_key(&from) {
+            let known = request.silent_brokers.iter().filter(|it| self.is_unfenced(it.broker_id, it.broker_epoch));
+            let member = Member {
+                heard,
+                broker_epoch: request.broker_epoch,
+                interval: self.interval.max(duration(request.interval_ms)),
+                reports: known.map(|it| (it.broker_id, (it.broker_epoch, duration(it.silence_ms)))).collect(),
+                wants_probe: request.wants_probe,
+                is_suspected: false,
+            };
+            if self.view.voters > 1 && !self.is_recovering(now) {
+                out.push(Output::Lease(now + member.interval * LEASE));
+            }
+            self.members.insert(from, member);
+            if !request.silent_brokers.is_empty() {
+                self.suspect(now, out);
+            }
+        }
+    }
+
+    fn responded(
+        &mut self,
+        now: Duration,
+        from: Target,
+        sent: Duration,
+        response: &ProbeResponse,
+        out: &mut Vec<Output>,
+    ) {
+        self.end_check(from);
+        if Some(from) != self.controller_target() {
+            return;
+        }
+        let (heard, broker_epoch) = (self.awake_at(now), response.broker_epoch);
+        self.members.insert(from.node, Member { heard, broker_epoch, interval: self.interval, ..Member::default() });
+        response.brokers_to_check.iter().for_each(|&id| self.begin_check(id, heard));
+        if response.metadata_offset != NO_OFFSET {
+            self.offered_lease.get_or_insert((response.metadata_offset, sent + self.interval * LEASE));
+            self.take_lease(out);
+        }
+    }
+
+    fn take_lease(&mut self, out: &mut Vec<Output>) {
+        let reached = self.offered_lease.take_if(|(offset, _)| *offset <= self.view.published_offset);
+        out.extend(reached.map(|(_, until)| Output::Lease(until)));
+    }
+
+    fn is_unfenced(&self, broker: NodeId, epoch: i64) -> bool {
+        self.view.brokers.get(&broker) == Some(&epoch)
+    }
+
+    /// Only a broker has the settings for the inter-broker listener.
+    fn begin_check(&mut self, broker: NodeId, since: Duration) {
+        if self.is_broker && broker != self.id && self.broker_target(broker).is_some() {
+            self.checks.entry(broker).or_insert(since);
+        }
+    }
+
+    fn end_check(&mut self, target: Target) {
+        if target.role == Role::Broker && self.is_unfenced(target.node, target.epoch) {
+            self.checks.remove(&target.node);
+            self.unprobed.remove(&target.node);
+        }
+    }
+
+    fn broker_target(&self, node: NodeId) -> Option<Target> {
+        let target = Target { role: Role::Broker, node, epoch: *self.view.brokers.get(&node)? };
+        (!self.unsupported.contains(&target)).then_some(target)
+    }
+
+    fn controller_target(&self) -> Option<Target> {
+        let (node, epoch) = self.view.controller.filter(|it| it.0 != self.id)?;
+        Some(Target { role: Role::Controller, node, epoch: epoch.into() })
+    }
+
+    /// The listeners to probe. A controller that cannot respond shows with probes of its own that it is alive.
+    pub(super) fn targets(&self) -> BTreeSet<Target> {
+        let members = self.members.iter().filter(|(_, it)| self.view.is_active && (self.is_blocked || it.wants_probe));
+        let members = members.map(|(&node, _)| Target { role: Role::Controller, node, epoch: -1 });
+        let checks = self.checks.keys().filter_map(|&id| self.broker_target(id));
+        checks.chain(members).chain(self.controller_target().filter(|it| !self.unsupported.contains(it))).collect()
+    }
+
+    /// Is a member overdue at the active controller? The cause may be on this node.
+    pub(super) fn has_late_member(&self) -> bool {
+        self.view.is_active && self.members.values().any(|it| self.is_silent(it, LATE))
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (NodeId, (i64, Duration))> {
+        self.checks.iter().filter_map(|(&id, &since)| {
+            let (epoch, silence) = (*self.view.brokers.get(&id)?, self.awake.saturating_sub(since));
+            (silence >= self.interval * REPORTED).then_some((id, (epoch, silence)))
+        })
+    }
+
+    /// The next probe, without the cluster id.
+    pub(super) fn request(&self, target: Target) -> ProbeRequest {
+        let report = |(broker_id, (broker_epoch, silence))| SilentBroker {
+            broker_id,
+            broker_epoch,
+            silence_ms: millis(silence),
+            ..Default::default()
+        };
+        ProbeRequest {
+            node_id: self.id,
+            target_id: target.node,
+            broker_epoch: self.view.broker_epoch,
+            interval_ms: millis(self.interval),
+            wants_probe: self.wants_probe(),
+            silent_brokers: self.reports().filter(|_| target.role == Role::Controller).map(report).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// The response to a probe from this node.
+    pub(super) fn response(&self, to: NodeId) -> ProbeResponse {
+        let is_broker = |(id, member): &(&NodeId, &Member)| self.is_unfenced(**id, member.broker_epoch);
+        let is_witness = |late: &NodeId| {
+            let ring = self.members.range(*late..).chain(self.members.range(..*late)).filter(is_broker);
+            ring.filter(|(_, it)| !self.is_silent(it, LATE)).take(WITNESSES).any(|(&id, _)| id == to)
+        };
+        let late = self.members.iter().filter(|(_, it)| self.is_silent(it, LATE)).filter(is_broker);
+        ProbeResponse {
+            broker_epoch: self.view.broker_epoch,
+            metadata_offset: if self.view.is_active { self.view.published_offset } else { NO_OFFSET },
+            brokers_to_check: late.map(|(&id, _)| id).filter(is_witness).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// On the active controller, the failing checks between the brokers that take part.
+    pub(super) fn broken_links(&self) -> BrokenLinks {
+        let heard = self.members.iter().filter(|(_, it)| !self.is_silent(it, TIMEOUT));
+        let reported = heard.flat_map(|(&from, it)| it.reports.iter().map(move |(&to, &report)| (from, (to, report))));
+        let all = reported.chain(self.reports().map(|it| (self.id, it))).filter(|_| self.view.is_active);
+        let links = all.filter_map(|(from, (to, (epoch, silence)))| {
+            let interval = if to == self.id { self.interval } else { self.members.get(&to)?.interval };
+            self.is_unfenced(to, epoch).then_some(((from, to), silence >= interval * UNREACHABLE))
+        });
+        BrokenLinks(Arc::new(links.collect()))
+    }
+
+    fn wants_probe(&self) -> bool {
+        !self.is_broker && self.view.is_voter && self.reached_by.is_empty()
+    }
+
+    /// The nodes that must still reach this one: for a broker those of `brokers` that take part, and for a voter that
+    /// is no broker the active controller.
+    pub(super) fn not_reached_by(&self, brokers: &BTreeMap<NodeId, i64>) -> Vec<NodeId> {
+        let brokers = brokers.iter().map(|(&node, &epoch)| Target { role: Role::Broker, node, epoch });
+        let all = brokers.filter(|_| self.is_broker).chain(self.controller_target().filter(|_| self.wants_probe()));
+        let expected = all.filter(|it| it.node != self.id && !self.unsupported.contains(it));
+        expected.map(|it| it.node).filter(|id| !self.reached_by.contains(id)).collect()
+    }
+}
+
+fn duration(ms: i32) -> Duration {
+    Duration::from_millis(ms.max(0) as u64)
+}
+
+fn millis(time: Duration) -> i32 {
+    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+}

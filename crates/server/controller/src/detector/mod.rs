@@ -1,0 +1,311 @@
+//! Fast failure detection between Vltava nodes: the driver of `machine.rs`.
+//!
+//! ```text
+//!  every node ── a probe each interval ──▶ active controller ── "check this late broker" ──▶ three brokers
+//!      │ silence: pre-vote, lease ends            │ silence and a failing check: fence          │ probe its
+//!      ▼                                          ▼ failing checks alone: move leaders          ▼ advertised address
+//! ```
+//!
+//! Probes are sent from a thread of their own, which starts when the cluster has a second node.
+
+mod grants;
+mod machine;
+mod prober;
+pub mod tag;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::machine::{Machine, Now};
+use config::Settings;
+use metadata::controller::BrokenLinks;
+use metadata::{ClusterImage, Command};
+use parking_lot::Mutex;
+use replicas::cluster::Cluster;
+use replicas::fetchers::Reachability;
+use replicas::partition::Lease;
+use replicas::peers::{Peers, Role};
+use runtime::Clock;
+use tasks::Watched;
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str};
+use wire::{ProbeRequest, ProbeResponse};
+
+use self::grants::Grants;
+use self::machine::{Detector, Input, Output, TIMEOUT, Target, UNREACHABLE, View};
+use crate::kraft::{ActiveController, Kraft};
+
+/// The shortest probe interval, whatever the timeout is.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// A follower that lacks records and has not fetched for this many intervals may be cut off from its leader.
+const FOLLOWER_TIMEOUT: u32 = 2;
+
+/// This node's part in failure detection.
+#[derive(Debug)]
+pub struct FailureDetector {
+    pub lease: Arc<Lease>,
+    id: NodeId,
+    settings: Arc<Settings>,
+    cluster_id: Str,
+    clock: Clock,
+    cluster: Cluster,
+    kraft: Kraft,
+    peers: Peers,
+    is_enabled: bool,
+    interval: Duration,
+    machine: Mutex<Detector>,
+    /// Locked after `machine`.
+    grants: Arc<Mutex<Grants>>,
+    /// Probes go out at a tick, so that an idle node wakes once for both.
+    ticked: Notify,
+    /// Since when the serving threads have been asked for a sign of life.
+    challenged: Watched<Option<Duration>>,
+    /// What the controller of this epoch must be told.
+    broken_links: Watched<(Option<LeaderEpoch>, BrokenLinks)>,
+    /// A broker has reached this one, or has turned out to take no part.
+    contacted: Notify,
+    is_introduced: Watched<bool>,
+}
+
+impl Reachability for FailureDetector {
+    fn check(&self, broker: NodeId) {
+        self.step(Input::Check(broker));
+    }
+
+    fn reached(&self, broker: NodeId) {
+        self.step(Input::Reached(broker));
+    }
+
+    fn introduced(&self) -> tasks::BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.is_introduced.wait_for(|&is_introduced| is_introduced).await;
+        })
+    }
+}
+
+impl FailureDetector {
+    pub fn new(
+        settings: &Arc<Settings>,
+        cluster_id: &str,
+        clock: &Clock,
+        cluster: &Cluster,
+        kraft: &Kraft,
+        peers: &Peers,
+    ) -> FailureDetector {
+        let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
+        let (id, interval) = (settings.node_id(), (timeout / TIMEOUT).max(MIN_INTERVAL));
+        FailureDetector {
+            lease: Arc::new(Lease::new(interval * FOLLOWER_TIMEOUT)),
+            id,
+            settings: settings.clone(),
+            cluster_id: cluster_id.into(),
+            clock: clock.clone(),
+            cluster: cluster.clone(),
+            kraft: kraft.clone(),
+            peers: peers.clone(),
+            is_enabled: !timeout.is_zero(),
+            interval,
+            machine: Mutex::new(Detector::new(id, settings.is_broker(), interval)),
+            grants: Arc::new(Mutex::new(Grants::new(interval))),
+            ticked: Notify::new(),
+            challenged: Watched::default(),
+            broken_links: Watched::default(),
+            contacted: Notify::new(),
+            is_introduced: Watched::new(timeout.is_zero()),
+        }
+    }
+
+    /// Handles a probe that arrived on a listener of this role.
+    pub fn probed(&self, role: Role, request: &ProbeRequest) -> Result<ProbeResponse, ErrorCode> {
+        if !self.is_enabled {
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+        self.step(Input::Probed(role, request.clone()));
+        self.contacted.notify_one();
+        let mut response = self.machine.lock().response(request.node_id);
+        if role == Role::Controller {
+            self.renew_ack_lease(|grants| {
+                let (now, decided) = (self.clock.monotonic(), self.decided_offset());
+                response.unknown_tags = grants.probed(now, request.node_id, &request.unknown_tags, decided);
+                grants.grant_own(now, decided, self.cluster.published_offset())
+            });
+        }
+        Ok(response)
+    }
+
+    /// The last offset of this node's metadata log, committed or not. An election there may be about to take effect.
+    fn decided_offset(&self) -> Offset {
+        (self.kraft.status().report().log_end - 1).max(self.cluster.published_offset())
+    }
+
+    /// Changes the grants, and stores the end of the acknowledgement lease if `change` returns one.
+    fn renew_ack_lease(&self, change: impl FnOnce(&mut Grants) -> Option<Duration>) {
+        let mut grants = self.grants.lock();
+        if let Some(until) = change(&mut grants) {
+            self.lease.acks.renew(until);
+        }
+    }
+
+    /// The nodes that have not reached this process at its advertised address yet.
+    pub fn not_reached_by(&self) -> Vec<NodeId> {
+        let brokers = unfenced(&self.cluster.image()).collect();
+        if self.is_enabled { self.machine.lock().not_reached_by(&brokers) } else { Vec::new() }
+    }
+
+    /// Runs as long as the node does, unless detection is disabled.
+    pub async fn run(self: Arc<Self>) {
+        if !self.is_enabled {
+            return;
+        }
+        let has_others =
+            |image: &ClusterImage| image.brokers().keys().chain(image.controllers().keys()).any(|&id| id != self.id);
+        self.cluster.wait_for(has_others).await;
+        self.lease.acks.renew(Duration::ZERO);
+        let ticks = async {
+            if let Err(error) = tasks::run_isolated("detector", Box::pin(self.clone().tick_forever())).await {
+                self.lease.renew_by_probe(Duration::MAX);
+                self.lease.acks.renew(Duration::MAX);
+                tracing::error!(%error, "fast failure detection has stopped; restart this node");
+            }
+        };
+        tokio::join!(biased; ticks, self.introduce(), self.answer_challenges(), self.report_broken_links());
+    }
+
+    async fn introduce(&self) {
+        let is_unfenced = |image: &ClusterImage| unfenced(image).any(|it| it == (self.id, self.cluster.broker_epoch()));
+        self.cluster.wait_for(is_unfenced).await;
+        let reached = async {
+            while !self.not_reached_by().is_empty() {
+                self.contacted.notified().await;
+            }
+        };
+        tasks::timeout(self.interval * TIMEOUT, reached).await;
+        self.is_introduced.set(true);
+    }
+
+    async fn answer_challenges(&self) {
+        loop {
+            self.challenged.wait_for(Option::is_some).await;
+            self.challenged.set(None);
+        }
+    }
+
+    /// Broken links are reported again from time to time, because a new partition can start on an unreachable leader.
+    async fn report_broken_links(&self) {
+        let mut reported = (None, BrokenLinks::default());
+        loop {
+            let is_clear = reported.1.0.is_empty();
+            tokio::select! {
+                biased;
+                _ = self.broken_links.wait_for(|now| *now != reported) => {}
+                () = tasks::sleep(self.interval * UNREACHABLE), if !is_clear => {}
+            }
+            let (epoch, links) = self.broken_links.get();
+            for ((from, to), _) in
+                links.0.iter().filter(|(link, lasts)| **lasts && reported.1.0.get(link) != Some(&true))
+            {
+                tracing::warn!(
+                    "broker {from} cannot reach broker {to}: check the network, and advertised.listeners of broker {to}"
+                );
+            }
+            let is_due = epoch.is_some() && !(is_clear && links.0.is_empty());
+            if is_due && self.kraft.ask_controller(Command::SetBrokenLinks(links.clone()), None).await.is_err() {
+                tasks::sleep(self.interval).await;
+            } else {
+                reported = (epoch, links);
+            }
+        }
+    }
+
+    async fn tick_forever(self: Arc<Self>) {
+        let (mut probers, mut controller) = (BTreeMap::<Target, DropGuard>::new(), None);
+        loop {
+            let active = self.kraft.active().get();
+            controller = match active {
+                ActiveController::Here(epoch) => Some((self.id, epoch)),
+                ActiveController::At { id, epoch, .. } => Some((id, epoch)),
+                ActiveController::Unknown | ActiveController::Stopped => controller,
+            };
+            let brokers: Vec<_> = unfenced(&self.cluster.image()).collect();
+            self.tick(controller, matches!(active, ActiveController::Here(_)), &brokers);
+            let targets = self.machine.lock().targets();
+            probers.retain(|target, _| targets.contains(target));
+            self.ticked.notify_waiters();
+            for target in targets {
+                probers.entry(target).or_insert_with(|| self.clone().spawn_prober(target));
+            }
+            let next = self.machine.lock().deadline().unwrap_or_default();
+            tokio::select! {
+                biased;
+                () = tasks::sleep(next.saturating_sub(self.clock.monotonic())) => {}
+                _ = self.kraft.active().wait_for(|now| *now != active) => {}
+                () = self.cluster.wait_for(|image| !unfenced(image).eq(brokers.iter().copied())) => {}
+            }
+        }
+    }
+
+    fn spawn_prober(self: Arc<Self>, target: Target) -> DropGuard {
+        let stop = CancellationToken::new();
+        let guard = stop.clone().drop_guard();
+        tasks::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = self.probe_forever(target) => {}
+            }
+        });
+        guard
+    }
+
+    fn tick(&self, controller: Option<(NodeId, LeaderEpoch)>, is_active: bool, brokers: &[(NodeId, i64)]) {
+        let (now, report, challenged) = (self.clock.monotonic(), self.kraft.status().report(), self.challenged.get());
+        let view = View {
+            controller,
+            is_active,
+            is_voter: report.is_voter,
+            voters: report.voters,
+            brokers: brokers.iter().copied().collect(),
+            broker_epoch: self.cluster.broker_epoch(),
+            published_offset: self.cluster.published_offset(),
+        };
+        self.renew_ack_lease(|grants| grants.tick(now, &view, self.decided_offset()));
+        self.step(Input::Tick { view, is_blocked: challenged.is_some_and(|since| now >= since + self.interval / 2) });
+        let machine = self.machine.lock();
+        if challenged.is_none() && machine.has_late_member() {
+            self.challenged.set(Some(now));
+        }
+        self.broken_links.set((controller.filter(|_| is_active).map(|it| it.1), machine.broken_links()));
+    }
+
+    fn step(&self, input: Input) {
+        let (mut machine, mut out) = (self.machine.lock(), Vec::new());
+        machine.step(Now { monotonic: self.clock.monotonic(), wall_ms: self.clock.now_ms() }, input, &mut out);
+        for output in out {
+            match output {
+                Output::ControllerLost(id, epoch) => {
+                    self.grants.lock().suspect_controller(self.clock.monotonic());
+                    self.kraft.leader_lost(id, epoch);
+                }
+                Output::Lease(until) => self.lease.renew_by_probe(until),
+                Output::Fence(hint) => {
+                    let (kraft, grants) = (self.kraft.clone(), self.grants.clone());
+                    grants.lock().begin_fencing(hint.broker_id);
+                    tasks::spawn(async move {
+                        // If this fails, the broker's session timeout applies.
+                        drop(kraft.ask_controller(Command::FenceBroker(hint), None).await);
+                        grants.lock().end_fencing(hint.broker_id);
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// The unfenced brokers and their epochs.
+fn unfenced(image: &ClusterImage) -> impl Iterator<Item = (NodeId, i64)> {
+    image.brokers().values().filter(|it| !it.fenced).map(|it| (it.id, it.epoch))
+}

@@ -1,0 +1,101 @@
+//! Sends the probes for one target, on a connection that carries nothing else.
+
+use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
+use types::ErrorCode;
+use wire::{ApiKey, ApiVersionsRequest, ProbeRequest, ProbeResponse};
+
+use super::machine::{Input, TIMEOUT, Target, UNREACHABLE};
+use super::{FailureDetector, tag};
+use crate::kraft::ActiveController;
+
+/// After this many intervals without a response a new connection is tried too, because the old one may be half-open.
+const REDIAL: u32 = 2;
+/// The intervals between attempts once a target has failed for a whole timeout.
+const BACKOFF: u32 = 3;
+
+impl FailureDetector {
+    pub(super) async fn probe_forever(&self, target: Target) {
+        let (mut kept, mut failures) = (None, 0u32);
+        loop {
+            let (sent, next_tick) = (self.clock.monotonic(), self.ticked.notified());
+            let result = tasks::timeout(self.interval * UNREACHABLE, self.probe(target, kept.take())).await;
+            match result.unwrap_or(Err(PeerError::TimedOut)) {
+                Ok((connection, response)) => {
+                    (kept, failures) = (Some(connection), 0);
+                    let published = self.cluster.published_offset();
+                    self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
+                    self.step(Input::Responded { target, sent, response });
+                }
+                Err(PeerError::Unsupported(_)) => {
+                    self.renew_ack_lease(|grants| grants.unsupported(target));
+                    self.step(Input::Unsupported(target));
+                    self.contacted.notify_one();
+                }
+                // Each attempt would cost the peer a failed login or a line in its audit log.
+                Err(PeerError::Misconfigured(_)) => tasks::sleep(self.interval * UNREACHABLE).await,
+                Err(_) if failures >= TIMEOUT => tasks::sleep(self.interval * BACKOFF).await,
+                Err(_) => failures += 1,
+            }
+            next_tick.await;
+        }
+    }
+
+    async fn probe(&self, target: Target, kept: Option<Connection>) -> Result<(Connection, ProbeResponse), PeerError> {
+        let on_new = async {
+            let connection = self.peers.connect(target.role, &self.address_of(target)?).await?;
+            self.exchange(target, connection).await
+        };
+        let Some(connection) = kept.filter(|it| !it.is_expiring()) else { return on_new.await };
+        let redial = async {
+            tasks::sleep(self.interval * REDIAL).await;
+            on_new.await
+        };
+        tokio::select! {
+            biased;
+            result = self.exchange(target, connection) => result,
+            Ok(responded) = redial => Ok(responded),
+        }
+    }
+
+    async fn exchange(&self, target: Target, mut peer: Connection) -> Result<(Connection, ProbeResponse), PeerError> {
+        let follows = matches!(self.kraft.active().get(), ActiveController::At { .. });
+        let unknown_tags = self.grants.lock().probe_tags(self.clock.monotonic(), target, follows);
+        let request =
+            ProbeRequest { cluster_id: self.cluster_id.clone(), unknown_tags, ..self.machine.lock().request(target) };
+        let request = ApiVersionsRequest {
+            client_software_name: SOFTWARE_NAME.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            unknown_tags: tag::write(&request),
+            ..Default::default()
+        };
+        let unsupported = PeerError::Unsupported(ApiKey::ApiVersions);
+        if !peer.is_vltava() {
+            return Err(unsupported);
+        }
+        let Some(response) = tag::read::<ProbeResponse>(&peer.ask(&request).await?.unknown_tags) else {
+            return Err(unsupported);
+        };
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => Ok((peer, response)),
+            ErrorCode::UnsupportedVersion => Err(unsupported),
+            code => Err(PeerError::Misconfigured(code.to_string())),
+        }
+    }
+
+    fn address_of(&self, Target { role, node, .. }: Target) -> Result<Address, PeerError> {
+        let (image, listeners) = (self.cluster.image(), self.settings.listeners());
+        let address = match self.kraft.active().get() {
+            _ if role == Role::Broker => return Address::of_broker(&image, node, &listeners.inter_broker_name),
+            ActiveController::At { id, address, .. } if id == node => Some(address),
+            // A static quorum uses the addresses of `controller.quorum.voters`, whatever a controller registers.
+            _ if self.cluster.kraft_version() == 0 => {
+                self.kraft.contacts().into_iter().find(|it| it.id == node).map(|it| it.address)
+            }
+            _ => image.controllers().get(&node).zip(listeners.controller_names.first()).and_then(|(it, name)| {
+                let endpoint = it.endpoints.iter().find(|it| it.listener == **name)?;
+                Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+            }),
+        };
+        address.ok_or_else(|| PeerError::Unreachable(format!("node {node} has no known controller listener")))
+    }
+}

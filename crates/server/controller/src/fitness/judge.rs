@@ -1,0 +1,114 @@
+//! Turns symptoms into problems: a symptom must last to count, and a node must stay well for a while to return.
+//!
+//! ```text
+//!  fit ─▶ suspected ─▶ confirmed ⇄ recovering ─▶ fit
+//!            └─▶ fit
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use types::{Str, Uuid};
+use wire::fitness::{Cause, MAX_PROBLEMS, Problem, Stage};
+
+/// A shorter symptom is not reported.
+const SUSPECTED_AFTER: Duration = Duration::from_millis(700);
+/// How long a node stays aside after the cause has ended. Each relapse doubles this, up to the maximum.
+const FIRST_HOLD: Duration = Duration::from_secs(4);
+const MAX_HOLD: Duration = Duration::from_secs(24);
+/// A problem is a relapse if the node has been fit for less than this.
+const RELAPSE_WITHIN: Duration = Duration::from_secs(30);
+
+/// Something that is wrong now.
+#[derive(Clone, Debug)]
+pub struct Symptom {
+    pub cause: Cause,
+    pub directory: Uuid,
+    pub path: Str,
+    /// How long it has lasted.
+    pub age: Duration,
+}
+
+/// The problems of this node.
+#[derive(Debug)]
+pub struct Judge {
+    timeout: Duration,
+    /// Each with the last moment at which it was confirmed.
+    problems: BTreeMap<(Cause, Str), (Problem, Duration)>,
+    hold: Duration,
+    last_unfit: Option<Duration>,
+}
+
+impl Judge {
+    pub fn new(timeout: Duration) -> Judge {
+        Judge { timeout, problems: BTreeMap::new(), hold: FIRST_HOLD, last_unfit: None }
+    }
+
+    /// Returns the problems, the established ones first.
+    pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
+        let was_confirmed = self.problems.values().any(|(it, _)| it.stage == Stage::Confirmed);
+        self.problems.retain(|(cause, path), (problem, confirmed_at)| {
+            let is_present = symptoms.iter().any(|it| it.cause == *cause && it.path == *path);
+            let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
+            problem.stage = Stage::Recovering;
+            stays
+        });
+        for Symptom { cause, directory, path, age } in symptoms.iter().cloned() {
+            let (key, problem) = ((cause, path.clone()), Problem { cause, stage: Stage::Confirmed, directory, path });
+            if age >= self.timeout_of(cause) {
+                self.problems.insert(key, (problem, now));
+            } else if age >= SUSPECTED_AFTER {
+                self.problems.entry(key).or_insert((Problem { stage: Stage::Suspected, ..problem }, now));
+            }
+        }
+        let mut problems: Vec<Problem> = self.problems.values().map(|(it, _)| it.clone()).collect();
+        if !was_confirmed && problems.iter().any(|it| it.stage == Stage::Confirmed) {
+            let is_relapse = self.last_unfit.is_some_and(|at| now < at + RELAPSE_WITHIN);
+            self.hold = if is_relapse { (self.hold * 2).min(MAX_HOLD) } else { FIRST_HOLD };
+        }
+        if problems.iter().any(Problem::is_established) {
+            self.last_unfit = Some(now);
+        }
+        problems.sort_by_key(|it| !it.is_established());
+        problems.truncate(MAX_PROBLEMS);
+        problems
+    }
+
+    fn timeout_of(&self, cause: Cause) -> Duration {
+        match cause {
+            Cause::HungDisk | Cause::DeniedStore => self.timeout,
+            // The free space is no guess, and reading it has taken up to a second.
+            Cause::FullDisk => self.timeout / 2,
+            // A metadata fetch that was lost is repeated after two seconds.
+            Cause::StaleMetadata => self.timeout + self.timeout / 5,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The stage at each half second, if the disk hangs in the half seconds marked `x`.
+    fn stages(hangs: &str) -> String {
+        let (mut judge, mut age) = (Judge::new(Duration::from_millis(2_500)), Duration::ZERO);
+        let step = Duration::from_millis(500);
+        let stages = hangs.chars().zip(0..).map(|(mark, index)| {
+            age = if mark == 'x' { age + step } else { Duration::ZERO };
+            let symptom = Symptom { cause: Cause::HungDisk, directory: Uuid::ZERO, path: "/data".into(), age };
+            let problems = judge.judge(step * index, Some(symptom).filter(|_| mark == 'x').as_slice());
+            problems.first().map_or('.', |it| ['s', 'C', 'r'][it.stage as usize])
+        });
+        stages.collect()
+    }
+
+    #[test]
+    fn short_stalls_are_never_confirmed() {
+        assert_eq!(stages("xxxx.xxxx.xxxx."), ".sss..sss..sss.");
+    }
+
+    #[test]
+    fn relapse_doubles_the_time_until_the_node_returns() {
+        assert_eq!(stages("xxxxxx.........xxxxx................."), ".sssCCrrrrrrr...sssCrrrrrrrrrrrrrrr..");
+    }
+}

@@ -1,0 +1,151 @@
+//! Sends this node's report to the controllers, on connections that carry nothing else.
+//!
+//! A fit node reports to the active controller. A node with a problem reports to all of them, because its metadata
+//! thread may be blocked and then does not learn of an election.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use types::{ErrorCode, NodeId};
+use wire::{ApiKey, ApiVersionsRequest, FitnessData};
+
+use super::{Fitness, LIFETIME, Verdict};
+use crate::kraft::ActiveController;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A connection without a response for this long is replaced. The last report outlives that.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_250);
+/// The pause after a rejection, which each attempt would repeat.
+const REJECTED_BACKOFF: Duration = Duration::from_secs(10);
+
+impl Fitness {
+    pub(super) async fn report_forever(self: Arc<Self>) {
+        let mut senders = BTreeMap::<(NodeId, Address), DropGuard>::new();
+        loop {
+            let (checked, active) = (self.checked.notified(), self.kraft.active().get());
+            if matches!(active, ActiveController::Here(_)) {
+                self.learn(self.id, &self.receive(self.id, (**self.own.load()).clone()));
+            }
+            let targets = self.targets(&active);
+            senders.retain(|(id, address), _| targets.get(id) == Some(address));
+            for target in targets {
+                senders.entry(target.clone()).or_insert_with(|| self.clone().spawn_sender(target));
+            }
+            tokio::select! {
+                biased;
+                () = checked => {}
+                _ = self.kraft.active().wait_for(|now| *now != active) => {}
+            }
+        }
+    }
+
+    fn targets(&self, active: &ActiveController) -> BTreeMap<NodeId, Address> {
+        let (verdict, mut targets) = (self.verdict.load(), self.controllers());
+        if self.own.load().problems.is_empty() && verdict.is_younger(LIFETIME / 2, self.clock.monotonic()) {
+            targets.retain(|id, _| verdict.source.is_some_and(|(source, ..)| source == *id));
+        }
+        if let ActiveController::At { id, address, .. } = active {
+            targets.insert(*id, address.clone());
+        }
+        targets
+    }
+
+    /// The other controllers. A static quorum uses the addresses in the settings, whatever a controller registers.
+    pub(super) fn controllers(&self) -> BTreeMap<NodeId, Address> {
+        let mut all = BTreeMap::new();
+        if self.cluster.kraft_version() == 0 {
+            let voters = self.settings.quorum_voters().into_iter();
+            all.extend(voters.map(|it| (it.id, Address { host: it.host.into(), port: it.port })));
+        }
+        let listener = self.settings.listeners().controller_names.first();
+        for (&id, controller) in self.cluster.image().controllers().iter() {
+            if let Some(it) = controller.endpoints.iter().find(|it| listener.is_some_and(|name| it.listener == **name))
+            {
+                all.entry(id).or_insert_with(|| Address { host: it.host.clone(), port: it.port });
+            }
+        }
+        all.remove(&self.id);
+        all
+    }
+
+    fn spawn_sender(self: Arc<Self>, (controller, address): (NodeId, Address)) -> DropGuard {
+        let stop = CancellationToken::new();
+        let guard = stop.clone().drop_guard();
+        tasks::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = self.send_forever(controller, &address) => {}
+            }
+        });
+        guard
+    }
+
+    async fn send_forever(&self, controller: NodeId, address: &Address) {
+        let mut kept = None;
+        loop {
+            let checked = self.checked.notified();
+            match self.send(address, kept.take()).await {
+                Ok((connection, response)) => {
+                    kept = Some(connection);
+                    self.learn(controller, &response);
+                }
+                Err(PeerError::Unsupported(_) | PeerError::Misconfigured(_)) => tasks::sleep(REJECTED_BACKOFF).await,
+                Err(_) => {}
+            }
+            checked.await;
+        }
+    }
+
+    async fn send(&self, address: &Address, kept: Option<Connection>) -> Result<(Connection, FitnessData), PeerError> {
+        let mut peer = match kept.filter(|it| !it.is_expiring()) {
+            Some(peer) => peer,
+            None => {
+                let connected = tasks::timeout(CONNECT_TIMEOUT, self.peers.connect(Role::Controller, address)).await;
+                connected.ok_or(PeerError::TimedOut)??
+            }
+        };
+        let unsupported = PeerError::Unsupported(ApiKey::ApiVersions);
+        if !peer.is_vltava() {
+            return Err(unsupported);
+        }
+        let mut request = ApiVersionsRequest {
+            client_software_name: SOFTWARE_NAME.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let report = FitnessData::of([(&self.id, &*self.own.load_full())]);
+        FitnessData { cluster_id: self.cluster_id.clone(), ..report }.add_to(&mut request.unknown_tags);
+        let response = tasks::timeout(RESPONSE_TIMEOUT, peer.ask(&request)).await.ok_or(PeerError::TimedOut)??;
+        let response = FitnessData::from_tags(&response.unknown_tags).ok_or(unsupported)?;
+        match ErrorCode::from_code(response.error_code) {
+            // A controller that has just started rejects all but super users for a moment.
+            ErrorCode::None | ErrorCode::NotController | ErrorCode::ClusterAuthorizationFailed => Ok((peer, response)),
+            code => Err(PeerError::Misconfigured(code.to_string())),
+        }
+    }
+
+    fn learn(&self, controller: NodeId, response: &FitnessData) {
+        let (known, now, epoch) = (self.verdict.load(), self.clock.monotonic(), response.controller_epoch);
+        // A controller whose metadata thread is blocked still takes itself for the active one.
+        let is_deposed = known.is_younger(LIFETIME, now) && known.source.is_some_and(|(_, latest, _)| epoch < latest);
+        if response.error_code != ErrorCode::None.code() || is_deposed {
+            return;
+        }
+        // The same thread may be unable to announce its resignation.
+        if response.is_resigning && controller != self.id && self.kraft.status().report().is_voter {
+            self.kraft.leader_lost(controller, epoch);
+        }
+        let mut others = response.reports();
+        others.remove(&self.id);
+        self.verdict.store(Arc::new(Verdict {
+            source: Some((controller, epoch, now)),
+            others,
+            has_fit_peer: response.has_fit_peer,
+            committed_offset: Some(response.committed_offset),
+        }));
+    }
+}

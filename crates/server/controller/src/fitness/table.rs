@@ -1,0 +1,147 @@
+//! The controllers' side: the latest report of each node. The active controller acts on them, and resigns if its own
+//! disk hangs. The others only store them, so that a successor knows the unfit nodes at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use metadata::Command;
+use metadata::controller::{FitnessReports, MAX_BROKERS};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use types::{ErrorCode, LeaderEpoch, NodeId};
+use wire::FitnessData;
+use wire::fitness::{Cause, Report, Reports, Stage};
+
+use super::{Fitness, LIFETIME};
+use crate::kraft::ActiveController;
+
+/// Unchanged reports are applied again after this time, because a new partition can start on an unfit broker.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// When one broker has passed its test, the others get this long. Otherwise the first would get all leaderships.
+const TEST_SKEW: Duration = Duration::from_millis(600);
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    /// Each with the time of its arrival.
+    reports: Mutex<BTreeMap<NodeId, (Report, Duration)>>,
+    changed: Notify,
+    metadata_disk_hangs: AtomicBool,
+    resigned: Mutex<Option<LeaderEpoch>>,
+}
+
+impl Table {
+    pub(super) fn set_metadata_disk_hangs(&self, hangs: bool) {
+        self.metadata_disk_hangs.store(hangs, Ordering::Relaxed);
+    }
+
+    fn store(&self, node: NodeId, report: Report, now: Duration) {
+        let mut reports = self.reports.lock();
+        let is_new = reports.get(&node).is_none_or(|(known, _)| *known != report);
+        if reports.len() < MAX_BROKERS || reports.contains_key(&node) {
+            reports.insert(node, (report, now));
+        }
+        if is_new {
+            self.changed.notify_one();
+        }
+    }
+
+    /// The recent reports; none while no node has a problem.
+    fn recent(&self, now: Duration) -> Reports {
+        let mut reports = self.reports.lock();
+        reports.retain(|_, (_, at)| now < *at + LIFETIME);
+        if reports.values().all(|(it, _)| it.problems.is_empty()) {
+            return Reports::new();
+        }
+        reports.iter().map(|(id, (report, _))| (*id, report.clone())).collect()
+    }
+}
+
+impl Fitness {
+    /// Handles a report that arrived on a controller listener.
+    pub fn reported(&self, request: &FitnessData) -> Result<FitnessData, ErrorCode> {
+        if !self.is_enabled() {
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+        if request.cluster_id != self.cluster_id {
+            return Err(ErrorCode::InconsistentClusterId);
+        }
+        let sender = request.reports().pop_first().filter(|(node, _)| *node != self.id);
+        sender.map(|(node, report)| self.receive(node, report)).ok_or(ErrorCode::InvalidRequest)
+    }
+
+    pub(super) fn receive(&self, node: NodeId, report: Report) -> FitnessData {
+        let now = self.clock.monotonic();
+        self.table.store(node, report, now);
+        let reports = FitnessReports(Arc::new(self.table.recent(now)));
+        let ActiveController::Here(controller_epoch) = self.kraft.active().get() else {
+            return FitnessData { error_code: ErrorCode::NotController.code(), ..FitnessData::default() };
+        };
+        let is_resigning = self.must_resign(&reports.0);
+        if is_resigning && self.table.resigned.lock().replace(controller_epoch) != Some(controller_epoch) {
+            self.kraft.resign(controller_epoch);
+        }
+        FitnessData {
+            controller_epoch,
+            committed_offset: self.kraft.status().report().high_watermark - 1,
+            has_fit_peer: reports.has_fit_peer(&self.cluster.image(), node),
+            is_resigning,
+            ..FitnessData::of(reports.0.iter().filter(|(_, it)| !it.problems.is_empty()))
+        }
+    }
+
+    /// Does a disk of this controller hang, while enough others work to elect a successor?
+    fn must_resign(&self, reports: &Reports) -> bool {
+        let works = |id: &&NodeId| reports.get(*id).is_some_and(|it| it.passed.contains(&Cause::HungDisk));
+        self.own.load().problems.iter().any(|it| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed)
+            && self.controllers().keys().filter(works).count() > self.kraft.status().report().voters.max(2) / 2
+    }
+
+    /// Passes the reports to this node's controller while it is the active one.
+    pub(super) async fn inform_controller(&self) {
+        let mut known = (ActiveController::Unknown, Reports::new());
+        let mut tests_due = None;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.table.changed.notified() => {}
+                _ = self.kraft.active().wait_for(|now| *now != known.0) => {}
+                () = tasks::sleep(REPEAT_INTERVAL), if !known.1.is_empty() => {}
+            }
+            while are_tests_incomplete(&self.table.recent(self.clock.monotonic())) {
+                let due = *tests_due.get_or_insert_with(|| tasks::now() + TEST_SKEW);
+                if tasks::now() >= due || tasks::timeout_at(due, self.table.changed.notified()).await.is_none() {
+                    break;
+                }
+            }
+            let (active, mut reports) = (self.kraft.active().get(), self.table.recent(self.clock.monotonic()));
+            tests_due = tests_due.filter(|_| are_tests_incomplete(&reports));
+            if self.table.metadata_disk_hangs.load(Ordering::Relaxed) {
+                // A decision would block the metadata thread in its write, and the controller could not resign.
+                let problems = reports.values_mut().flat_map(|it| &mut it.problems);
+                problems.filter(|it| it.stage == Stage::Confirmed).for_each(|it| it.stage = Stage::Suspected);
+            }
+            if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known.1.is_empty()) {
+                let command = Command::SetFitness(FitnessReports(Arc::new(reports.clone())));
+                if self.kraft.ask_controller(command, None).await.is_err() {
+                    // The old reports stay known, so that an empty table is also submitted again.
+                    known.1.append(&mut reports);
+                    known.0 = active;
+                    continue;
+                }
+            }
+            known = (active, reports);
+        }
+    }
+}
+
+/// Is there a confirmed cause for which one broker has passed its test, and another has no result?
+fn are_tests_incomplete(reports: &Reports) -> bool {
+    let brokers = || reports.values().filter(|it| it.broker_epoch >= 0);
+    Cause::ALL.into_iter().any(|cause| {
+        brokers().flat_map(|it| &it.problems).any(|it| it.cause == cause && it.stage == Stage::Confirmed)
+            && brokers().any(|it| it.passed.contains(&cause))
+            && brokers().any(|it| !it.passed.contains(&cause) && !it.has(cause))
+    })
+}

@@ -1,0 +1,55 @@
+//! Reads the records that formatting left for the first active controller.
+//!
+//! Vltava and Kafka up to 4.3 write them to `bootstrap.checkpoint`. Kafka 4.4 writes them to the snapshot at offset 0
+//! (KIP-1170), also for a static quorum. In both places they take effect only when a controller appends them to the log.
+
+use std::path::Path;
+
+use metadata::MetadataVersion;
+use metadata::controller::Bootstrap;
+use metadata::features::METADATA_VERSION;
+use quorum::{ControlRecord, SnapshotId};
+use records::MetadataRecord;
+use replicas::checkpoint::{BOOTSTRAP, Checkpoint};
+use runtime::Disk;
+use types::CLUSTER_METADATA;
+
+use super::inspect::check_level;
+
+/// The bootstrap records in a metadata log directory, or the defaults if it has none.
+pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
+    let mut bootstrap = Bootstrap::of_version(MetadataVersion::LATEST);
+    // A corrupt snapshot matters only while it is the latest one, and `inspect` rejects it then.
+    let mut records = initial_snapshot(disk, directory).unwrap_or_default().records;
+    let path = directory.join(BOOTSTRAP);
+    if records.is_empty() {
+        if !disk.exists(&path) {
+            return Ok(bootstrap);
+        }
+        records = Checkpoint::read(disk, &path).map_err(|error| error.to_string())?.records;
+    }
+    bootstrap.features.clear();
+    for record in records {
+        match record {
+            MetadataRecord::FeatureLevel(feature) if feature.name == METADATA_VERSION => {
+                check_level(directory, METADATA_VERSION, feature.feature_level)?;
+                bootstrap.metadata_version = MetadataVersion::from_level(feature.feature_level).expect("checked above");
+            }
+            MetadataRecord::FeatureLevel(feature) => bootstrap.features.push((feature.name, feature.feature_level)),
+            record => bootstrap.records.push(record),
+        }
+    }
+    Ok(bootstrap)
+}
+
+/// Whether formatting may have listed the initial voters in this directory.
+pub fn may_list_voters(disk: &Disk, directory: &Path) -> bool {
+    initial_snapshot(disk, directory)
+        .is_none_or(|it| it.quorum.iter().any(|record| matches!(record, ControlRecord::Voters(_))))
+}
+
+/// The snapshot at offset 0: empty if there is none, and `None` if it cannot be read.
+fn initial_snapshot(disk: &Disk, directory: &Path) -> Option<Checkpoint> {
+    let path = directory.join(format!("{CLUSTER_METADATA}-0")).join(SnapshotId::BOOTSTRAP.file_name());
+    if disk.exists(&path) { Checkpoint::read(disk, &path).ok() } else { Some(Checkpoint::default()) }
+}

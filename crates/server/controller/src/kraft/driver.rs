@@ -1,0 +1,637 @@
+//! The event loop that owns the metadata log. It drives the quorum's state machine, runs the controller while this node
+//! leads, and offers each committed image to the publisher.
+//!
+//! Commands that queue up are decided one after the other and then share one fsync. A log that has failed ends the
+//! node, because it must not continue from a state that is not on disk. `disk.rs` handles slow and full disks.
+
+mod disk;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use machine::{Machine, Now, Ticket};
+use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptions};
+use metadata::{ClusterImage, Command};
+use observe::Seldom;
+use quorum::message::{FetchedRecords, LogSummary, Response, SnapshotBytes};
+use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
+use records::MetadataRecord;
+use replicas::cluster::Cluster;
+use replicas::peers::{Address, LostBrokers, Peers};
+use runtime::{Clock, Disk};
+use storage::{Log, LogDirectory};
+use tokio::sync::oneshot;
+use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
+
+use self::disk::DiskState;
+use super::controller::Active;
+use super::log::{AppendFailure, MetadataLog};
+use super::network::Network;
+use super::roles::Step;
+use super::status::Notes;
+use super::{ActiveController, Committed, Inbox, Kraft, QueuedCommand, QuorumMessage, fetched, foreign};
+
+/// Commands that share one fsync.
+const MAX_COMMANDS_PER_ROUND: usize = 1_000;
+/// After this time a round takes no further administrative command, so that votes and heartbeats get their turn.
+const MAX_ROUND_TIME: Duration = Duration::from_millis(20);
+/// The longest wait without any timer.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
+/// How long a leader that shuts down waits for a successor.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the driver needs.
+pub struct DriverParts {
+    pub kraft: Kraft,
+    pub cluster: Cluster,
+    pub peers: Peers,
+    pub lost: LostBrokers,
+    pub disk: Disk,
+    pub directory: Arc<LogDirectory>,
+    pub log: Arc<Log>,
+    pub clock: Clock,
+    pub quorum: QuorumOptions,
+    pub controller: ControllerOptions,
+    pub bootstrap: Bootstrap,
+    /// `metadata.log.max.record.bytes.between.snapshots`.
+    pub snapshot_bytes: u64,
+    /// `metadata.max.retention.bytes`.
+    pub keep_bytes: u64,
+    /// `controller.quorum.bootstrap.servers` names another node.
+    pub names_other_controllers: bool,
+    /// Called when the log fails and the node must stop.
+    pub failed: Box<dyn Fn(String) + Send>,
+}
+
+/// The metadata log with the quorum's state machine and, while this node leads, the controller.
+pub struct Driver {
+    parts: DriverParts,
+    log: MetadataLog,
+    machine: Quorum,
+    network: Arc<Network>,
+    disk: DiskState,
+    /// The machine's outputs that are not carried out yet, and the inputs that wait for them.
+    outputs: VecDeque<Output>,
+    results: VecDeque<Input>,
+    /// The epoch that this node leads, and its first offset.
+    leading: Option<(LeaderEpoch, Offset)>,
+    active: Option<Active>,
+    /// The last epoch whose leader was found dead.
+    lost_epoch: Option<LeaderEpoch>,
+    /// The image of all committed records.
+    committed: ClusterImage,
+    committed_end: Offset,
+    uncommitted: VecDeque<(Offset, MetadataRecord)>,
+    /// The offset that this node must commit before it publishes anything: the first high watermark that it learns.
+    catch_up_to: Option<Offset>,
+    /// The end of the last image that the publisher was offered.
+    offered_end: Offset,
+    deleted_topics: Vec<Uuid>,
+    requests: BTreeMap<Ticket, oneshot::Sender<Result<Response, ErrorCode>>>,
+    next_ticket: Ticket,
+    /// Bytes of the log after the last snapshot.
+    since_snapshot: u64,
+    notes: Notes,
+    role_lines: Seldom,
+    /// Set by a shutdown: when the driver ends at the latest.
+    stop_by: Option<Duration>,
+}
+
+impl Driver {
+    /// Replays the log, and starts the quorum's state machine.
+    pub fn open(parts: DriverParts) -> Result<Driver, String> {
+        let log = MetadataLog::new(parts.disk.clone(), parts.directory.clone(), parts.log.clone());
+        foreign::check_no_foreign_quorum(&log.disk, &log.path)?;
+        let replayed = log.replay()?;
+        let mut committed = ClusterImage::new();
+        replayed.snapshot.iter().try_for_each(|record| committed.apply(record)).map_err(|error| error.to_string())?;
+        let mut out = Vec::new();
+        let now = Now { monotonic: parts.clock.monotonic(), wall_ms: parts.clock.now_ms() };
+        let timeout = tasks::millis(parts.quorum.request_timeout_ms);
+        let mut driver = Driver {
+            machine: Quorum::start(parts.quorum.clone(), log.quorum_state()?, &replayed.facts, now, &mut out),
+            network: Arc::new(Network::new(parts.kraft.clone(), parts.peers.clone(), parts.lost.clone(), timeout)),
+            log,
+            disk: DiskState::new(&parts.kraft, replayed.facts.identity),
+            outputs: VecDeque::new(),
+            results: VecDeque::new(),
+            leading: None,
+            active: None,
+            lost_epoch: None,
+            committed,
+            committed_end: replayed.snapshot_end,
+            uncommitted: replayed.records.into(),
+            catch_up_to: None,
+            offered_end: 0,
+            deleted_topics: Vec::new(),
+            requests: BTreeMap::new(),
+            next_ticket: 0,
+            since_snapshot: replayed.bytes,
+            notes: Notes::of(replayed.last_ms, &replayed.facts.snapshots),
+            role_lines: Seldom::new(),
+            stop_by: None,
+            parts,
+        };
+        driver.read_checksums();
+        driver.carry_out(out)?;
+        if !driver.disk.is_blocked {
+            driver.notes.tell(&driver.machine, driver.parts.kraft.status());
+        }
+        Ok(driver)
+    }
+
+    /// Starts the event loop. The receiver completes when the driver has ended.
+    pub fn spawn(mut self) -> std::io::Result<oneshot::Receiver<()>> {
+        let wakeup = self.parts.kraft.0.driver.clone();
+        let mut idle_since = self.parts.clock.monotonic();
+        let step = move || {
+            let began = self.parts.clock.monotonic();
+            self.parts.kraft.status().rested(began.saturating_sub(idle_since));
+            let next = self.step();
+            idle_since = self.parts.clock.monotonic();
+            self.parts.kraft.status().turns.record(idle_since.saturating_sub(began).as_micros() as u64);
+            next
+        };
+        tasks::spawn_loop("controller", wakeup, Box::new(step))
+    }
+
+    /// Runs one round. Returns the time until the next timer, or `None` when the driver has ended.
+    fn step(&mut self) -> Option<Duration> {
+        let result = if self.is_ending() { self.poll_disk() } else { self.round() };
+        if let Err(error) = result {
+            tracing::error!(%error, "the metadata log failed; shutting down this node");
+            (self.parts.failed)(error);
+            return None;
+        }
+        let now = self.parts.clock.monotonic();
+        if self.is_ending() {
+            // No worker may write after the directory is closed.
+            return self.disk.is_busy().then_some(MAX_WAIT);
+        }
+        let timers = [
+            self.machine_deadline(),
+            self.disk_deadline(),
+            self.active.as_ref().and_then(Active::deadline),
+            self.stop_by,
+        ];
+        Some(timers.into_iter().flatten().min().map_or(MAX_WAIT, |next| next.saturating_sub(now)).min(MAX_WAIT))
+    }
+
+    fn is_ending(&self) -> bool {
+        self.stop_by.is_some_and(|stop_by| stop_by <= self.parts.clock.monotonic() || self.machine.may_stop())
+    }
+
+    fn machine_deadline(&self) -> Option<Duration> {
+        self.machine.deadline().filter(|_| !self.disk.is_blocked)
+    }
+
+    fn now(&self) -> Now {
+        Now { monotonic: self.parts.clock.monotonic(), wall_ms: self.parts.clock.now_ms() }
+    }
+
+    fn round(&mut self) -> Result<(), String> {
+        self.poll_disk()?;
+        let messages = std::mem::take(&mut self.parts.kraft.0.inbox.lock().quorum);
+        for message in messages {
+            self.take_message(message)?;
+        }
+        if self.machine_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic()) {
+            self.input(Input::Tick)?;
+        }
+        // No quorum input comes between the decisions and their append, so the offsets that they assume hold.
+        self.activate_if_ready();
+        self.announce_controller();
+        self.decide_queued();
+        self.expire_if_due();
+        self.write()?;
+        if self.disk.is_blocked {
+            return Ok(());
+        }
+        self.store_committed();
+        self.offer_committed();
+        self.notes.tell(&self.machine, self.parts.kraft.status());
+        if let Some(active) = &mut self.active {
+            active.committed(self.committed_end);
+        }
+        self.snapshot_if_due()
+    }
+
+    fn take_message(&mut self, message: QuorumMessage) -> Result<(), String> {
+        if self.disk.is_blocked && !matches!(message, QuorumMessage::Input(Input::Shutdown)) {
+            return Ok(());
+        }
+        let (input, sender) = match message {
+            QuorumMessage::Request(listener, request, sender, reply) => {
+                self.next_ticket += 1;
+                self.requests.insert(self.next_ticket, reply);
+                (Input::Request { ticket: self.next_ticket, listener, request }, sender)
+            }
+            QuorumMessage::Upgrade { level, validate_only, reply } => {
+                self.next_ticket += 1;
+                self.requests.insert(self.next_ticket, reply);
+                (Input::UpgradeKRaftVersion { ticket: self.next_ticket, level, validate_only }, None)
+            }
+            QuorumMessage::Response(input, sender) => (input, sender),
+            QuorumMessage::Input(input) => (input, None),
+        };
+        match &input {
+            Input::Response { reply: Ok(Response::Fetch(fetch)), .. } if fetch.error.is_none() => {
+                let is_related = !sender.as_ref().is_some_and(|sender| self.machine.is_unrelated(sender));
+                let is_usable = is_related && fetch.diverging.is_none();
+                self.catch_up_to = self.catch_up_to.or(fetch.high_watermark.filter(|_| is_usable));
+            }
+            &Input::LeaderLost { epoch, leader_id } if self.lost_epoch != Some(epoch) => {
+                self.lost_epoch = Some(epoch);
+                tracing::info!(
+                    target: "quorum", epoch,
+                    leader = leader_id,
+                    "the leader of the metadata quorum refuses connections or is silent; starting an election"
+                );
+            }
+            Input::Shutdown => {
+                let handover = if self.leading.is_some() { HANDOVER_TIMEOUT } else { Duration::ZERO };
+                self.stop_by = Some(self.parts.clock.monotonic() + handover);
+            }
+            _ => {}
+        }
+        self.input_from(sender.as_ref(), input)
+    }
+
+    fn input(&mut self, input: Input) -> Result<(), String> {
+        self.input_from(None, input)
+    }
+
+    fn input_from(&mut self, sender: Option<&LogSummary>, input: Input) -> Result<(), String> {
+        if self.disk.is_blocked {
+            self.results.push_back(input);
+            return Ok(());
+        }
+        let mut out = Vec::new();
+        let (now, step) = (self.now(), Step::before(&self.machine, &input));
+        self.machine.step_from(now, sender, input, &mut out);
+        step.log(&self.machine, &out, &self.role_lines, now.monotonic);
+        self.carry_out(out)
+    }
+
+    /// Carries out the machine's outputs in order, and then the inputs that result from them.
+    fn carry_out(&mut self, out: Vec<Output>) -> Result<(), String> {
+        self.outputs.extend(out);
+        match self.drain_outputs() {
+            Ok(()) => self.disk.is_blocked = false,
+            Err(AppendFailure::Full(_)) if !self.is_sole_voter() => {
+                self.disk.is_blocked = true;
+                self.deactivate();
+                self.requests.clear();
+                return self.disk_is_full();
+            }
+            Err(failure) => return Err(failure.into()),
+        }
+        self.results.pop_front().map_or(Ok(()), |input| self.input(input))
+    }
+
+    /// Stops at the first write that fails, which stays in the queue.
+    fn drain_outputs(&mut self) -> Result<(), AppendFailure> {
+        // A sole voter is always complete, and its log shows the origin.
+        if !self.is_sole_voter() {
+            self.store_identity()?;
+        }
+        self.share_summary();
+        while let Some(output) = self.outputs.pop_front() {
+            let is_write = matches!(output, Output::Persist(_) | Output::AppendControl { .. } | Output::Append(_));
+            let retry = is_write.then(|| output.clone());
+            match self.carry_out_one(output) {
+                Ok(result) => self.results.extend(result),
+                Err(failure) => {
+                    retry.into_iter().for_each(|output| self.outputs.push_front(output));
+                    return Err(failure);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn share_summary(&mut self) {
+        *self.parts.kraft.0.summary.lock() = self.machine.log_summary();
+    }
+
+    fn read_checksums(&mut self) {
+        self.machine.read_checksums(|offset| self.log.epoch_checksum(offset));
+        self.share_summary();
+    }
+
+    fn carry_out_one(&mut self, output: Output) -> Result<Option<Input>, AppendFailure> {
+        match output {
+            Output::Persist(state) => self.log.persist(&state)?,
+            Output::AppendControl { base_offset, epoch, records } => {
+                self.log.append_control(base_offset, epoch, &records, self.now().wall_ms)?;
+            }
+            Output::Append(batches) => self.append_fetched(&batches)?,
+            Output::Truncate { end_offset } => {
+                self.log.truncate(end_offset)?;
+                self.uncommitted.retain(|(offset, _)| *offset < end_offset);
+                self.notes.truncated(end_offset);
+            }
+            Output::Sync { end_offset, epoch } => return Ok(self.sync(end_offset, epoch)?),
+            Output::Send { correlation, to, request } => self.network.send(correlation, to, request),
+            Output::Respond { ticket, response } => {
+                if let Some(reply) = self.requests.remove(&ticket).filter(|reply| !reply.is_closed()) {
+                    // The peer may disconnect meanwhile.
+                    let _ = reply.send(response.and_then(|response| self.with_content(response)));
+                }
+            }
+            Output::Commit { high_watermark } => self.commit(high_watermark)?,
+            Output::BecameLeader { epoch, epoch_start_offset } => {
+                tracing::info!(target: "quorum", epoch, "became the leader of the metadata quorum");
+                self.leading = Some((epoch, epoch_start_offset));
+                self.catch_up_to.get_or_insert(epoch_start_offset + 1);
+            }
+            Output::LostLeadership { epoch } => {
+                tracing::info!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
+                self.deactivate();
+            }
+            Output::LeaderChanged { epoch, leader_id } => {
+                self.notes.leader_changed(leader_id, self.parts.clock.monotonic(), self.parts.kraft.status());
+                if let Some(leader) = leader_id {
+                    self.parts.kraft.status().history.quorum_leader(leader, epoch, self.parts.clock.now_ms());
+                }
+                if let Some(leader) = leader_id.filter(|&id| id != self.parts.quorum.local_id()) {
+                    tracing::info!(target: "quorum", epoch, leader, "following the leader of the metadata quorum");
+                }
+            }
+            Output::BeginSnapshot(id) => self.log.abandon_snapshot(id),
+            Output::AppendSnapshot { id, position, bytes } => {
+                // The check at the end of the download rejects a file with a missing piece.
+                if let Err(error) = self.log.write_snapshot_piece(id, position, &bytes) {
+                    tracing::warn!(%error, snapshot = %id, "cannot write a chunk of a metadata snapshot");
+                }
+            }
+            Output::InstallSnapshot(id) => return Ok(Some(self.install_snapshot(id)?)),
+            Output::AbandonSnapshot(id) => self.log.abandon_snapshot(id),
+            Output::Alarm(alarm) => self.report(&alarm)?,
+        }
+        Ok(None)
+    }
+
+    /// Logs an alarm. An error means that the node must stop.
+    fn report(&self, alarm: &Alarm) -> Result<(), String> {
+        static FOREIGN: Seldom = Seldom::new();
+        static UNEXPECTED: Seldom = Seldom::new();
+        let now = self.parts.clock.monotonic();
+        match alarm {
+            Alarm::ForeignLeader { .. } if self.parts.names_other_controllers => {
+                return Err(self.log.mark_foreign_quorum(alarm));
+            }
+            // This node is configured to run alone, so a stray request must not stop it.
+            Alarm::ForeignLeader { .. } => FOREIGN.say(now, |left_out| {
+                tracing::error!(target: "quorum", left_out, "{alarm}; this node does not follow it. {}", foreign::REMEDY);
+            }),
+            Alarm::UnrelatedLog { .. } | Alarm::TruncationBelowHighWatermark { .. } => FOREIGN.say(now, |left_out| {
+                tracing::error!(target: "quorum", left_out, "{alarm}; this node keeps its own log. {}", foreign::UNRELATED_REMEDY);
+            }),
+            Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
+            _ => UNEXPECTED.say(now, |left_out| {
+                tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");
+            }),
+        }
+        Ok(())
+    }
+
+    fn append_fetched(&mut self, batches: &Batches) -> Result<(), AppendFailure> {
+        let fetched = fetched::decode(&batches.bytes)?;
+        self.log.append_fetched(&batches.bytes)?;
+        self.since_snapshot += batches.bytes.len() as u64;
+        self.parts.kraft.status().fetched_records.add(fetched.records.len() as u64);
+        self.notes.fetched(self.log.end(), fetched.last_ms, self.parts.clock.monotonic());
+        self.uncommitted.extend(fetched.records);
+        Ok(())
+    }
+
+    /// Reads the records or snapshot bytes of a response. This happens here, where no truncation can come between.
+    fn with_content(&self, mut response: Response) -> Result<Response, ErrorCode> {
+        let unreadable = |error: String| {
+            tracing::error!(%error, "cannot read the metadata log for a follower");
+            ErrorCode::UnknownServerError
+        };
+        match &mut response {
+            Response::Fetch(fetch) => {
+                if let FetchedRecords::ReadFrom { offset, max_bytes } = fetch.records {
+                    let bytes = self.log.read(offset, max_bytes).map_err(unreadable)?;
+                    fetch.records = FetchedRecords::Received(Batches { bytes, batches: Vec::new() });
+                }
+            }
+            Response::FetchSnapshot(piece) => {
+                if let (&SnapshotBytes::Read { max_bytes }, Some(id)) = (&piece.bytes, piece.id) {
+                    let read = self.log.read_snapshot_piece(id, piece.position, max_bytes);
+                    piece.bytes = SnapshotBytes::Received(read.map_err(|error| unreadable(error.to_string()))?);
+                }
+            }
+            _ => {}
+        }
+        Ok(response)
+    }
+
+    fn commit(&mut self, high_watermark: Offset) -> Result<(), String> {
+        self.log.committed(high_watermark);
+        self.read_checksums();
+        let uncommitted = self.uncommitted.len();
+        while let Some((offset, record)) = self.uncommitted.pop_front_if(|(offset, _)| *offset < high_watermark) {
+            self.committed.apply(&record).map_err(|error| format!("record {offset} of the metadata log: {error}"))?;
+            if let MetadataRecord::RemoveTopic(removed) = record {
+                self.deleted_topics.push(removed.topic_id);
+            }
+        }
+        self.committed_end = self.committed_end.max(high_watermark);
+        let status = self.parts.kraft.status();
+        status.batches.record((uncommitted - self.uncommitted.len()) as u64);
+        self.notes.committed(high_watermark, self.parts.clock.monotonic(), status);
+        Ok(())
+    }
+
+    /// Hands the committed image to the publisher. An image that it has not taken yet is replaced.
+    fn offer_committed(&mut self) {
+        if self.catch_up_to.is_none_or(|end| self.committed_end < end) || self.offered_end == self.committed_end {
+            return;
+        }
+        self.offered_end = self.committed_end;
+        self.notes.caught_up();
+        let shared = &self.parts.kraft.0;
+        let mut slot = shared.committed.lock();
+        let mut deleted_topics = slot.take().map(|earlier| earlier.deleted_topics).unwrap_or_default();
+        deleted_topics.append(&mut self.deleted_topics);
+        *slot = Some(Committed {
+            origin: self.machine.log_identity().origin,
+            image: Arc::new(self.committed.published().clone()),
+            offset: self.committed_end - 1,
+            kraft_version: self.machine.kraft_version(),
+            deleted_topics,
+        });
+        shared.publisher.wake();
+    }
+
+    /// The controller becomes active when everything before its own epoch is committed and applied.
+    fn activate_if_ready(&mut self) {
+        if self.active.is_some() && self.machine.append_epoch().is_none() {
+            self.deactivate();
+        }
+        let Some((epoch, start)) = self.leading else { return };
+        if self.active.is_some() || self.committed_end <= start || self.machine.append_epoch() != Some(epoch) {
+            return;
+        }
+        let mut active = Active::new(epoch, self.parts.controller.clone(), self.committed.clone());
+        let activate = Command::Activate(Activate { bootstrap: self.parts.bootstrap.clone() });
+        active.decide(activate, None, self.log.end(), self.now());
+        self.active = Some(active);
+        self.notes.activated();
+    }
+
+    fn deactivate(&mut self) {
+        self.leading = None;
+        if let Some(mut active) = self.active.take() {
+            active.committed(self.committed_end);
+        }
+    }
+
+    fn announce_controller(&self) {
+        let leader = self.machine.leader_id().filter(|&id| id != self.parts.quorum.local_id());
+        // A blocked observer keeps the leader that it knows. Its heartbeats and fitness reports continue, so the
+        // controller moves only what fitter replicas can take.
+        let is_blocked_voter = self.disk.is_blocked && self.machine.is_voter();
+        let leader = leader.filter(|_| !is_blocked_voter && !self.machine.rejects_leader());
+        let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
+        self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
+            (Some(active), _) => ActiveController::Here(active.epoch),
+            (None, Some((id, endpoint))) => {
+                let address = Address { host: endpoint.host.clone(), port: endpoint.port };
+                ActiveController::At { id, epoch: self.machine.epoch(), address }
+            }
+            (None, None) => ActiveController::Unknown,
+        });
+    }
+
+    fn decide_queued(&mut self) {
+        let began = self.parts.clock.monotonic();
+        for _ in 0..MAX_COMMANDS_PER_ROUND {
+            let has_time = self.parts.clock.monotonic().saturating_sub(began) < MAX_ROUND_TIME;
+            let mut inbox = self.parts.kraft.0.inbox.lock();
+            let next = match inbox.urgent.pop_front() {
+                None if inbox.ordinary.is_empty() => return,
+                None if has_time => inbox.ordinary.pop_front(),
+                next => next,
+            };
+            drop(inbox);
+            match next {
+                Some(queued) => self.decide(queued),
+                None => break,
+            }
+        }
+        self.parts.kraft.0.driver.wake();
+    }
+
+    fn decide(&mut self, queued: QueuedCommand) {
+        let (now, status) = (self.now(), self.parts.kraft.status());
+        // Dropping the command fails it with NOT_CONTROLLER.
+        let Some(active) = &mut self.active else { return };
+        status.commands.add(1);
+        status.waits.record(now.monotonic.saturating_sub(queued.queued_at).as_micros() as u64);
+        if let Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) = &*queued.command
+            && active.image().broker(heartbeat.broker_id).is_some()
+        {
+            status.heard(heartbeat.broker_id, now.monotonic);
+        }
+        active.decide(*queued.command, Some(queued.reply), self.log.end(), now);
+    }
+
+    fn expire_if_due(&mut self) {
+        let now = self.now();
+        let is_due = |active: &&mut Active| active.deadline().is_some_and(|deadline| deadline <= now.monotonic);
+        let Some(active) = self.active.as_mut().filter(is_due) else { return };
+        // This process's broker is alive if this thread is. After a pause of the whole process, it is not fenced.
+        let (broker_id, broker_epoch) = (self.parts.quorum.local_id(), self.parts.cluster.broker_epoch());
+        if broker_epoch >= 0 && active.image().is_active(broker_id) {
+            let heartbeat = BrokerHeartbeat {
+                broker_id,
+                broker_epoch,
+                current_metadata_offset: self.parts.cluster.published_offset(),
+                want_fence: false,
+                want_shut_down: false,
+                offline_log_dirs: Vec::new(),
+                cordoned_log_dirs: None,
+                next_offset: 0,
+            };
+            active.decide(Command::BrokerHeartbeat(heartbeat), None, self.log.end(), now);
+        }
+        active.expire(now);
+    }
+
+    /// Appends what the controller has decided.
+    fn write(&mut self) -> Result<(), String> {
+        let now = self.now();
+        let can_resign = !self.is_sole_voter();
+        let Some(active) = &mut self.active else { return Ok(()) };
+        let (epoch, drafts) = (active.epoch, active.take_drafts());
+        if drafts.is_empty() {
+            return Ok(());
+        }
+        let (base, size) = (self.log.end(), self.log.size());
+        let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
+            Ok(end_offset) => end_offset,
+            Err(AppendFailure::Broken(reason)) => return Err(reason),
+            // The commands fail with NOT_CONTROLLER, so that they are retried at the successor.
+            Err(AppendFailure::Full(_)) if can_resign => {
+                self.deactivate();
+                return self.disk_is_full();
+            }
+            Err(AppendFailure::Full(_)) => {
+                tracing::warn!(
+                    "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
+                );
+                let mut image = self.committed.clone();
+                self.uncommitted.iter().try_for_each(|(_, it)| image.apply(it)).map_err(|error| error.to_string())?;
+                active.take_back(image, base);
+                return Ok(());
+            }
+        };
+        self.since_snapshot += self.log.size().saturating_sub(size);
+        self.parts.kraft.status().records.add((end_offset - base) as u64);
+        self.notes.wrote(end_offset, now);
+        self.uncommitted.extend((base..).zip(drafts.into_iter().flatten().map(|(record, _)| record)));
+        self.input(Input::Appended { epoch, end_offset })
+    }
+
+    fn install_snapshot(&mut self, id: SnapshotId) -> Result<Input, String> {
+        let downloaded = match self.log.check_download(id, &self.committed) {
+            Ok(downloaded) => downloaded,
+            Err(error) => {
+                tracing::warn!(%error, snapshot = %id, "rejected the leader's metadata snapshot");
+                self.log.abandon_snapshot(id);
+                return Ok(Input::SnapshotRejected { id });
+            }
+        };
+        self.log.install_snapshot(id)?;
+        tracing::info!(end_offset = id.end_offset, "installed the leader's metadata snapshot");
+        // This node never sees the records that deleted the topics which the snapshot lacks.
+        let logged = self
+            .uncommitted
+            .iter()
+            .filter_map(|(_, it)| if let MetadataRecord::Topic(topic) = it { Some(topic.topic_id) } else { None });
+        let known = self.committed.topics().map(|topic| topic.id).chain(logged);
+        self.deleted_topics.extend(known.filter(|&id| downloaded.image.topic_by_id(id).is_none()));
+        (self.committed, self.committed_end) = (downloaded.image, id.end_offset);
+        self.uncommitted.clear();
+        self.since_snapshot = 0;
+        self.notes.installed_snapshot();
+        Ok(downloaded.installed)
+    }
+}
+
+impl Drop for Driver {
+    /// Fails everything that waits for the driver.
+    fn drop(&mut self) {
+        let shared = &self.parts.kraft.0;
+        let unanswered = std::mem::replace(&mut *shared.inbox.lock(), Inbox { is_closed: true, ..Inbox::default() });
+        drop(unanswered);
+        shared.active.set(ActiveController::Stopped);
+        shared.publisher.wake();
+    }
+}

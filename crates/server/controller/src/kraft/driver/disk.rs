@@ -1,0 +1,206 @@
+//! How the driver deals with a slow or full disk.
+//!
+//! Workers run fsyncs and write snapshots. A voter whose disk is full, or whose fsync hangs, resigns and does not
+//! stand. If the write that failed is an output of the state machine, the driver of a voter or an observer is blocked:
+//! it holds the remaining outputs and drops all messages until that write succeeds. To the quorum this is a paused
+//! process.
+
+use std::time::Duration;
+
+use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, SnapshotFacts};
+use replicas::checkpoint::Checkpoint;
+use types::{LeaderEpoch, Offset};
+
+use super::Driver;
+use crate::kraft::Kraft;
+use crate::kraft::log::{AppendFailure, MetadataLog};
+use crate::kraft::worker::Worker;
+
+/// The names of the workers' threads.
+const FSYNC_THREAD: &str = "metadata-fsync";
+const SNAPSHOT_THREAD: &str = "metadata-snapshot";
+/// How often a full disk is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// An fsync hangs if it takes this many times `controller.quorum.fetch.timeout.ms`.
+const FETCH_TIMEOUTS_PER_FSYNC: u32 = 5;
+
+/// The driver's writes that are in progress or have failed.
+pub(super) struct DiskState {
+    fsyncs: Worker<Result<Input, String>>,
+    next_fsync: Option<Input>,
+    snapshots: Worker<Result<SnapshotFacts, String>>,
+    /// Set while the disk is full.
+    retry_at: Option<Duration>,
+    pub(super) is_blocked: bool,
+    /// What the state machine was last told.
+    is_writable: bool,
+    stored_identity: LogIdentity,
+    stored_committed: Option<EpochEnd>,
+}
+
+impl DiskState {
+    pub(super) fn new(kraft: &Kraft, stored_identity: Option<LogIdentity>) -> DiskState {
+        DiskState {
+            fsyncs: Worker::new(FSYNC_THREAD, kraft.0.driver.clone()),
+            next_fsync: None,
+            snapshots: Worker::new(SNAPSHOT_THREAD, kraft.0.driver.clone()),
+            retry_at: None,
+            is_blocked: false,
+            is_writable: true,
+            stored_identity: stored_identity.unwrap_or_default(),
+            stored_committed: None,
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.fsyncs.busy_since().or(self.snapshots.busy_since()).is_some()
+    }
+}
+
+fn fsync(log: &MetadataLog, done: Input) -> Result<Input, String> {
+    if !types::canary::planted("metadata-not-synced") {
+        log.sync()?;
+    }
+    Ok(done)
+}
+
+impl Driver {
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.machine.is_voter() && self.machine.voters().len() == 1
+    }
+
+    /// Carries out `Output::Sync`. A sole voter has no election to lose, so it saves the thread switch.
+    pub(super) fn sync(&mut self, end_offset: Offset, epoch: LeaderEpoch) -> Result<Option<Input>, String> {
+        let done = Input::LogSynced { end_offset, epoch };
+        if self.is_sole_voter() {
+            return fsync(&self.log, done).map(Some);
+        }
+        self.disk.next_fsync = Some(done);
+        self.start_fsync().map(|()| None)
+    }
+
+    fn start_fsync(&mut self) -> Result<(), String> {
+        let is_idle = self.disk.fsyncs.busy_since().is_none();
+        let Some(done) = self.disk.next_fsync.take_if(|_| is_idle) else { return Ok(()) };
+        let log = self.log.clone();
+        self.disk.fsyncs.start(self.parts.clock.monotonic(), move || fsync(&log, done))
+    }
+
+    fn fsync_deadline(&self) -> Option<Duration> {
+        let timeout = tasks::millis(self.parts.quorum.fetch_timeout_ms) * FETCH_TIMEOUTS_PER_FSYNC;
+        self.disk.fsyncs.busy_since().map(|since| since + timeout)
+    }
+
+    /// When [`Driver::poll_disk`] has work.
+    pub(super) fn disk_deadline(&self) -> Option<Duration> {
+        self.disk.retry_at.or(self.fsync_deadline().filter(|_| self.disk.is_writable))
+    }
+
+    /// Takes the results of the workers, and tries a full disk again.
+    pub(super) fn poll_disk(&mut self) -> Result<(), String> {
+        let now = self.parts.clock.monotonic();
+        if self.disk.retry_at.is_some_and(|at| at <= now) {
+            self.disk.retry_at = (!self.log.has_free_space()).then_some(now + RETRY_INTERVAL);
+            self.carry_out(Vec::new())?;
+        }
+        if let Some(done) = self.disk.fsyncs.take_result() {
+            self.input(done?)?;
+            self.start_fsync()?;
+        }
+        if let Some(written) = self.disk.snapshots.take_result() {
+            self.finish_snapshot(written)?;
+        }
+        self.report_writable()
+    }
+
+    /// A write has failed for lack of space, and this node is not the sole voter.
+    pub(super) fn disk_is_full(&mut self) -> Result<(), String> {
+        self.disk.retry_at = Some(self.parts.clock.monotonic() + RETRY_INTERVAL);
+        // The next round announces that the controller is not here.
+        self.parts.kraft.0.driver.wake();
+        self.report_writable()
+    }
+
+    fn report_writable(&mut self) -> Result<(), String> {
+        let hangs = self.fsync_deadline().is_some_and(|deadline| deadline <= self.parts.clock.monotonic());
+        let problem = match self.disk.retry_at {
+            Some(_) => Some("the disk of the metadata log is full: free disk space"),
+            None => hangs.then_some("an fsync of the metadata log does not return: check the disk"),
+        };
+        if self.disk.is_writable == problem.is_none() {
+            return Ok(());
+        }
+        self.disk.is_writable = problem.is_none();
+        let directory = self.log.path.display();
+        let effect = if self.machine.is_voter() { "does not lead the quorum" } else { "may have stale metadata" };
+        match problem {
+            Some(problem) => {
+                tracing::error!(target: "quorum", %directory, "{problem}. This node {effect} until it can write");
+            }
+            None => tracing::warn!(target: "quorum", %directory, "the metadata log can be written again"),
+        }
+        self.input(Input::Writable(self.disk.is_writable))
+    }
+
+    pub(super) fn store_identity(&mut self) -> Result<(), AppendFailure> {
+        let identity = self.machine.log_identity();
+        if identity != self.disk.stored_identity {
+            self.log.store_identity(identity)?;
+            self.disk.stored_identity = identity;
+        }
+        Ok(())
+    }
+
+    pub(super) fn store_committed(&mut self) {
+        if let Some(end) = self.machine.committed_position().filter(|_| !self.is_sole_voter())
+            && self.disk.stored_committed.replace(end) != Some(end)
+        {
+            self.log.store_committed(end);
+        }
+    }
+
+    pub(super) fn snapshot_if_due(&mut self) -> Result<(), String> {
+        let is_due = self.since_snapshot >= self.parts.snapshot_bytes && !self.committed.in_transaction();
+        if !is_due || self.disk.snapshots.busy_since().is_some() {
+            return Ok(());
+        }
+        let Some(point) = self.machine.snapshot_point(self.committed_end) else { return Ok(()) };
+        let quorum = point.voters.map_or_else(Vec::new, |voters| {
+            vec![ControlRecord::KRaftVersion(point.kraft_version), ControlRecord::Voters(voters)]
+        });
+        // After a failure, too, the next attempt comes after as many bytes again.
+        self.since_snapshot = 0;
+        let (now, log, image) = (self.now(), self.log.clone(), self.committed.published().clone());
+        self.disk.snapshots.start(now.monotonic, move || {
+            let checkpoint = Checkpoint { quorum, records: image.to_records(), last_contained_ms: now.wall_ms };
+            log.sync()?;
+            log.write_snapshot(point.id, &checkpoint, image.metadata_version().level(), now.wall_ms)
+        })
+    }
+
+    fn finish_snapshot(&mut self, written: Result<SnapshotFacts, String>) -> Result<(), String> {
+        if let Ok(facts) = &written
+            && (self.disk.is_blocked || self.machine.snapshot_point(facts.id.end_offset).is_none())
+        {
+            // The leader's snapshot has replaced the log meanwhile, or the space is needed.
+            let _ = self.log.disk.remove_file(&self.log.path.join(facts.id.file_name()));
+            return Ok(());
+        }
+        let stored = written.and_then(|facts| {
+            // The first batch, which shows the origin, may be deleted now.
+            self.store_identity()?;
+            Ok((facts, self.log.trim_to(facts.id, self.parts.keep_bytes)?))
+        });
+        let (facts, start) = match stored {
+            Ok(stored) => stored,
+            Err(error) => {
+                tracing::warn!(%error, "cannot write a metadata snapshot; continuing without it");
+                return Ok(());
+            }
+        };
+        tracing::info!(end_offset = facts.id.end_offset, bytes = facts.size_bytes, "wrote a metadata snapshot");
+        self.notes.snapshot(facts.size_bytes, self.parts.clock.monotonic());
+        self.input(Input::SnapshotStored(facts))?;
+        start.map_or(Ok(()), |start_offset| self.input(Input::LogStartAdvanced { start_offset }))
+    }
+}

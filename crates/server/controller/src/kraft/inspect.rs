@@ -1,0 +1,124 @@
+//! Checks that a node can use a metadata log, without writing anything. A start does this before log recovery.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use batch::BatchView;
+use metadata::controller::Bootstrap;
+use metadata::features::{METADATA_VERSION, supported_levels};
+use quorum::{CheckpointName, Stage};
+use records::MetadataRecord;
+use runtime::Disk;
+use storage::inspect::{BatchFile, Damage, FileKind, Found, SmallFile, base_offset, believed_to, read_small};
+use types::{CLUSTER_METADATA, Offset, TopicPartition};
+
+use super::log::{Replayed, check_start, damaged_at, read_checkpoint, read_quorum_state, take_batch};
+use super::{bootstrap, foreign, identity};
+
+/// Checks the metadata in a log directory, and returns its bootstrap records.
+pub fn inspect(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
+    let bootstrap = bootstrap::read(disk, directory)?;
+    let mut found = Replayed::default();
+    let read = read_metadata(disk, directory, &mut found);
+    // An unsupported level is reported first, because it explains a record that cannot be decoded.
+    let mut levels = BTreeMap::new();
+    for record in found.snapshot.iter().chain(found.records.iter().map(|(_, record)| record)) {
+        let MetadataRecord::FeatureLevel(feature) = record else { continue };
+        // Replay needs every metadata version of the log, but only the last level of other features.
+        if feature.name == METADATA_VERSION {
+            check_level(directory, METADATA_VERSION, feature.feature_level)?;
+        }
+        levels.insert(feature.name.as_str(), feature.feature_level);
+    }
+    levels.into_iter().try_for_each(|(name, level)| check_level(directory, name, level))?;
+    read.map(|()| bootstrap)
+}
+
+pub(super) fn check_level(directory: &Path, name: &str, level: i16) -> Result<(), String> {
+    let supported = supported_levels(name);
+    if supported.contains(&level) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} has {name} {level}, which this version of Vltava does not support: the supported levels are {} to {}; use \
+         a newer Vltava, or start the previous broker again and change the level",
+        directory.display(),
+        supported.start(),
+        supported.end()
+    ))
+}
+
+fn read_metadata(disk: &Disk, directory: &Path, found: &mut Replayed) -> Result<(), String> {
+    let partition = TopicPartition::new(CLUSTER_METADATA, 0);
+    let path = directory.join(partition.to_string());
+    if !disk.exists(&path) {
+        return Ok(());
+    }
+    foreign::check_no_foreign_quorum(disk, &path)?;
+    identity::read_identity_file(disk, &path)?;
+    read_quorum_state(disk, &path)?;
+    let entries = disk.list(&path).map_err(|error| unreadable(&path, &error))?;
+    let names = entries.iter().filter_map(|entry| CheckpointName::parse(&entry.name));
+    if let Some(latest) = names.filter(|name| name.stage == Stage::Complete).map(|name| name.id).max() {
+        found.snapshot = read_checkpoint(disk, &path.join(latest.file_name()))?.records;
+        found.snapshot_end = latest.end_offset;
+    }
+    let files = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| path.join(&entry.name));
+    let segments: BTreeMap<_, _> = files.filter_map(|file| Some((base_offset(&file)?, file))).collect();
+    check_start(&path, segments.keys().next().copied().unwrap_or(0), found.snapshot_end)?;
+    // Without a readable checkpoint, recovery trusts nothing.
+    let flushed = believed_to(disk, directory, &partition).unwrap_or(0);
+    let first = segments.range(..=found.snapshot_end).next_back().map_or(0, |(base, _)| *base);
+    for (&base, segment) in segments.range(first..) {
+        if !read_segment(disk, segment, base, flushed, found)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Decodes the records after the snapshot. Returns false at corruption that log recovery may repair.
+fn read_segment(disk: &Disk, path: &Path, base: Offset, flushed: Offset, found: &mut Replayed) -> Result<bool, String> {
+    let (from, mut next) = (found.snapshot_end, base);
+    let mut file = open_near(disk, path, from).map_err(|error| unreadable(path, &error))?;
+    while let Some(item) = file.next_found().map_err(|error| unreadable(path, &error))? {
+        let damage = match item {
+            // After a clean shutdown, recovery truncates an incomplete last batch.
+            Found::Damage(_) if flushed == Offset::MAX && file.position() >= file.len() => return Ok(false),
+            Found::Damage(damage) => damage,
+            Found::Batch { position, bytes } => {
+                match BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch.next_offset()))
+                {
+                    Ok(end) => {
+                        take_batch(&bytes, from, found).map_err(|reason| format!("{}: {reason}", path.display()))?;
+                        next = end;
+                        continue;
+                    }
+                    Err(error) => Damage { position, reason: error.to_string() },
+                }
+            }
+        };
+        return if (from..flushed).contains(&next) { Err(damaged_at(path, &damage)) } else { Ok(false) };
+    }
+    Ok(true)
+}
+
+/// Opens a segment shortly before `offset`, or at its start if the offset index is missing or wrong.
+fn open_near(disk: &Disk, path: &Path, offset: Offset) -> io::Result<BatchFile> {
+    let mut file = BatchFile::open(disk, path)?;
+    if let Ok((SmallFile::OffsetIndex(entries), _)) =
+        read_small(disk, &path.with_extension("index"), FileKind::OffsetIndex)
+        && let Some(&(_, position)) = entries.iter().filter(|entry| entry.0 < offset).max()
+    {
+        file.seek(position.into());
+        let is_before = |bytes: &[u8]| BatchView::parse_stored(bytes).is_ok_and(|batch| batch.next_offset() <= offset);
+        let is_valid = matches!(file.next_found()?, Some(Found::Batch { bytes, .. }) if is_before(&bytes));
+        file.seek(if is_valid { position.into() } else { 0 });
+    }
+    Ok(file)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> String {
+    format!("cannot read {}: {error}", path.display())
+}

@@ -1,0 +1,482 @@
+//! The metadata log on disk: an ordinary log, its snapshots, and `quorum-state`.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use batch::{BatchBuilder, Batches, Records};
+use bytes::Bytes;
+use quorum::{
+    CheckpointName, ControlRecord, EpochStart, LogFacts, QUORUM_STATE_FILE, QuorumState, SnapshotFacts, SnapshotId,
+    Stage,
+};
+use records::MetadataRecord;
+use replicas::checkpoint::{Checkpoint, control_batch};
+use runtime::{Disk, Open};
+use storage::inspect::{Damage, first_damage};
+use storage::{Log, LogDirectory, StorageError};
+use types::{LeaderEpoch, Offset, TimestampMs};
+
+use super::controller::Draft;
+
+/// Bytes read at once while replaying.
+const REPLAY_CHUNK: u32 = 8 * 1024 * 1024;
+/// Bytes of one batch of records; a decision that is larger takes several.
+const BATCH_BYTES: usize = 4 * 1024 * 1024;
+/// The most bytes that a record takes in a batch beside its value.
+const RECORD_OVERHEAD: usize = 24;
+/// A disk that was full counts as writable when this temporary file fits on it.
+const PROBE_FILE: &str = "vltava-probe";
+const PROBE_BYTES: u64 = 1024 * 1024;
+
+/// Why records could not be appended.
+#[derive(Debug)]
+pub(super) enum AppendFailure {
+    /// The disk is full; the log is as it was, and freeing space is enough to go on.
+    Full(String),
+    /// The log cannot be used any more.
+    Broken(String),
+}
+
+impl From<String> for AppendFailure {
+    fn from(reason: String) -> AppendFailure {
+        AppendFailure::Broken(reason)
+    }
+}
+
+impl From<StorageError> for AppendFailure {
+    fn from(error: StorageError) -> AppendFailure {
+        match error {
+            StorageError::DiskFull { .. } => AppendFailure::Full(error.to_string()),
+            _ => AppendFailure::Broken(error.to_string()),
+        }
+    }
+}
+
+impl From<AppendFailure> for String {
+    fn from((AppendFailure::Full(reason) | AppendFailure::Broken(reason)): AppendFailure) -> String {
+        reason
+    }
+}
+
+/// The metadata log.
+#[derive(Clone)]
+pub(super) struct MetadataLog {
+    pub(super) disk: Disk,
+    pub(super) path: PathBuf,
+    directory: Arc<LogDirectory>,
+    log: Arc<Log>,
+}
+
+/// What the log held when it was opened.
+#[derive(Default)]
+pub(super) struct Replayed {
+    /// For the quorum.
+    pub(super) facts: LogFacts,
+    /// The image of the latest snapshot, as records.
+    pub(super) snapshot: Vec<MetadataRecord>,
+    /// Where the snapshot ends.
+    pub(super) snapshot_end: Offset,
+    /// The records behind it.
+    pub(super) records: Vec<(Offset, MetadataRecord)>,
+    /// How many bytes they take.
+    pub(super) bytes: u64,
+    /// When the last record was written.
+    pub(super) last_ms: TimestampMs,
+}
+
+impl MetadataLog {
+    pub(super) fn new(disk: Disk, directory: Arc<LogDirectory>, log: Arc<Log>) -> MetadataLog {
+        MetadataLog { disk, path: log.path(), directory, log }
+    }
+
+    pub(super) fn end(&self) -> Offset {
+        self.log.log_end_offset()
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.log.size()
+    }
+
+    /// The content of `quorum-state`, if there is one.
+    pub(super) fn quorum_state(&self) -> Result<Option<QuorumState>, String> {
+        read_quorum_state(&self.disk, &self.path)
+    }
+
+    /// Writes `quorum-state` durably.
+    pub(super) fn persist(&self, state: &QuorumState) -> Result<(), AppendFailure> {
+        self.write_file(QUORUM_STATE_FILE, state.to_json().as_bytes())
+    }
+
+    /// Writes a file in the log's directory durably.
+    pub(super) fn write_file(&self, name: &str, content: &[u8]) -> Result<(), AppendFailure> {
+        let path = self.path.join(name);
+        let made = self.disk.create_dir_all_durably(&self.path);
+        made.map_err(|error| format!("cannot create {}: {error}", self.path.display()))?;
+        Ok(self.directory.write_durably(&path, content)?)
+    }
+
+    /// Can the log grow? This allocates a file, because free space does not show a quota.
+    pub(super) fn has_free_space(&self) -> bool {
+        let path = self.path.join(PROBE_FILE);
+        let allocated = self.disk.open(&path, Open::Create).and_then(|file| file.allocate(PROBE_BYTES));
+        self.disk.remove_file(&path).and(allocated).is_ok()
+    }
+
+    /// Appends control records in one batch.
+    pub(super) fn append_control(
+        &self,
+        base: Offset,
+        epoch: LeaderEpoch,
+        records: &[ControlRecord],
+        now_ms: TimestampMs,
+    ) -> Result<(), AppendFailure> {
+        self.append(&control_batch(base, epoch, records.iter(), now_ms)?, epoch)
+    }
+
+    /// Appends records of the controller, all or none; says where the log ends then.
+    pub(super) fn append_records(
+        &self,
+        drafts: &[Draft],
+        epoch: LeaderEpoch,
+        now_ms: TimestampMs,
+    ) -> Result<Offset, AppendFailure> {
+        let base = self.end();
+        let appended = self.append_batches(drafts, epoch, now_ms);
+        if matches!(appended, Err(AppendFailure::Full(_))) && self.end() > base {
+            self.truncate(base)?;
+        }
+        appended
+    }
+
+    fn append_batches(
+        &self,
+        drafts: &[Draft],
+        epoch: LeaderEpoch,
+        now_ms: TimestampMs,
+    ) -> Result<Offset, AppendFailure> {
+        let mut builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
+        for draft in drafts {
+            let values = draft.iter().map(|(record, version)| records::metadata::encode(record, *version));
+            let values = values.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+            // A batch commits as a whole, so a decision that fits in one batch is never split.
+            let mut needed: usize = values.iter().map(|value| value.len() + RECORD_OVERHEAD).sum();
+            for value in values {
+                if builder.size() + needed.max(value.len()) > BATCH_BYTES && !builder.is_empty() {
+                    self.append(&builder.build().map_err(|error| error.to_string())?, epoch)?;
+                    builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
+                }
+                builder.append(now_ms, None, Some(&value), &[]);
+                needed = 0;
+            }
+        }
+        if !builder.is_empty() {
+            self.append(&builder.build().map_err(|error| error.to_string())?, epoch)?;
+        }
+        Ok(self.end())
+    }
+
+    /// Appends fetched batches, each in its own epoch. A retry skips those that the log has.
+    pub(super) fn append_fetched(&self, bytes: &Bytes) -> Result<(), AppendFailure> {
+        Batches::new(bytes).try_for_each(|batch| {
+            let batch = batch.map_err(|error| error.to_string())?;
+            if batch.base_offset() < self.end() {
+                return Ok(());
+            }
+            self.append(&bytes.slice_ref(batch.bytes()), batch.leader_epoch())
+        })
+    }
+
+    /// Reads whole batches for a follower, at least one.
+    pub(super) fn read(&self, offset: Offset, max_bytes: i32) -> Result<Bytes, String> {
+        let max_bytes = (max_bytes.max(0) as u32).min(REPLAY_CHUNK);
+        let read =
+            self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd).map_err(|error| error.to_string())?;
+        read.slice.map_or(Ok(Bytes::new()), |slice| slice.read().map_err(|error| error.to_string()))
+    }
+
+    /// Empties the log so that it starts where this snapshot ends, and deletes older snapshots.
+    pub(super) fn restart_at(&self, snapshot: SnapshotId) -> Result<(), String> {
+        self.log.truncate_fully_and_start_at(snapshot.end_offset).map_err(|error| error.to_string())?;
+        self.directory.lower_recovery_points(std::slice::from_ref(&self.log)).map_err(|error| error.to_string())?;
+        self.remove_snapshots_before(snapshot)
+    }
+
+    fn remove_snapshots_before(&self, snapshot: SnapshotId) -> Result<(), String> {
+        for older in self.snapshots(false)?.into_iter().filter(|older| older.id < snapshot && older.id.end_offset > 0) {
+            // A snapshot that stays behind does no harm; it goes with the next one.
+            let _ = self.disk.remove_file(&self.path.join(older.id.file_name()));
+        }
+        Ok(())
+    }
+
+    /// A crash can leave the log behind its latest snapshot: during the install of a download, or on a broker, which
+    /// does not fsync what it fetches.
+    fn catch_up_with(&self, snapshot: SnapshotId) -> Result<(), String> {
+        let is_empty = self.log.log_start_offset() == self.end();
+        let is_of_older_epoch = !is_empty && self.log.latest_epoch().is_some_and(|epoch| epoch < snapshot.epoch);
+        if snapshot.end_offset > self.end() || is_of_older_epoch {
+            self.restart_at(snapshot)?;
+        }
+        Ok(())
+    }
+
+    fn append(&self, batches: &Bytes, epoch: LeaderEpoch) -> Result<(), AppendFailure> {
+        let appended = self.directory.insist(|| self.log.append_metadata(batches, epoch));
+        Ok(appended.map(drop)?)
+    }
+
+    /// Makes the log durable.
+    pub(super) fn sync(&self) -> Result<(), String> {
+        self.log.sync().map(|_| ()).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn truncate(&self, end: Offset) -> Result<(), String> {
+        let truncated = self.log.truncate_to(end).map_err(|error| error.to_string())?;
+        if truncated.changed {
+            self.directory.lower_recovery_points(std::slice::from_ref(&self.log)).map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// What is committed may be read by the log's own bookkeeping, too.
+    pub(super) fn committed(&self, high_watermark: Offset) {
+        self.log.advance_high_watermark(high_watermark);
+    }
+
+    /// Writes a snapshot durably.
+    pub(super) fn write_snapshot(
+        &self,
+        id: SnapshotId,
+        checkpoint: &Checkpoint,
+        metadata_version: i16,
+        now_ms: TimestampMs,
+    ) -> Result<SnapshotFacts, String> {
+        let path = self.path.join(id.file_name());
+        let content = checkpoint.encode(id.epoch, metadata_version, now_ms)?;
+        self.directory.write_durably(&path, &content).map_err(|error| error.to_string())?;
+        Ok(SnapshotFacts { id, size_bytes: content.len() as i64 })
+    }
+
+    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new start.
+    pub(super) fn trim_to(&self, id: SnapshotId, keep_bytes: u64) -> Result<Option<Offset>, String> {
+        let mut start = None;
+        if self.log.size() > keep_bytes {
+            self.log.advance_log_start(id.end_offset).map_err(|error| error.to_string())?;
+            start = Some(id.end_offset);
+            self.remove_snapshots_before(id)?;
+        }
+        Ok(start)
+    }
+
+    fn snapshots(&self, removes_incomplete: bool) -> Result<Vec<SnapshotFacts>, String> {
+        if !self.disk.exists(&self.path) {
+            return Ok(Vec::new());
+        }
+        let entries =
+            self.disk.list(&self.path).map_err(|error| format!("cannot read {}: {error}", self.path.display()))?;
+        let mut found = Vec::new();
+        for entry in entries {
+            match CheckpointName::parse(&entry.name) {
+                Some(CheckpointName { id, stage: Stage::Complete }) => {
+                    found.push(SnapshotFacts { id, size_bytes: entry.length as i64 });
+                }
+                // What was being written or deleted when the process ended is worthless.
+                Some(_) if removes_incomplete => {
+                    let _ = self.disk.remove_file(&self.path.join(&entry.name));
+                }
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads everything: the latest snapshot and the log behind it.
+    pub(super) fn replay(&self) -> Result<Replayed, String> {
+        if let Some(latest) = self.snapshots(true)?.iter().map(|snapshot| snapshot.id).max() {
+            self.catch_up_with(latest)?;
+        }
+        let mut facts = LogFacts {
+            start_offset: self.log.log_start_offset(),
+            end_offset: self.end(),
+            synced_end_offset: self.end(),
+            ..LogFacts::default()
+        };
+        // What a crash left unsynced is synced now, or the end could not be told as durable.
+        self.sync()?;
+        let epochs = self.log.epoch_starts().map_err(|error| error.to_string())?;
+        facts.epochs =
+            epochs.into_iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start_offset }).collect();
+        facts.snapshots = self.snapshots(false)?;
+        let mut replayed = Replayed {
+            facts,
+            snapshot: Vec::new(),
+            snapshot_end: 0,
+            records: Vec::new(),
+            bytes: 0,
+            last_ms: types::NO_TIMESTAMP,
+        };
+        if let Some(latest) = replayed.facts.snapshots.iter().map(|snapshot| snapshot.id).max() {
+            self.read_snapshot(latest, &mut replayed)?;
+        }
+        check_start(&self.path, replayed.facts.start_offset, replayed.snapshot_end)?;
+        self.read_log(&mut replayed)?;
+        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them without
+        // appending them, so a log that does not start with bootstrap records still needs them.
+        let is_bootstrap = |record: &MetadataRecord| {
+            matches!(record, MetadataRecord::BeginTransaction(_) | MetadataRecord::FeatureLevel(_))
+        };
+        if replayed.snapshot_end == 0 && replayed.records.first().is_none_or(|(_, record)| is_bootstrap(record)) {
+            replayed.snapshot.clear();
+        }
+        self.read_identity(&mut replayed)?;
+        Ok(replayed)
+    }
+
+    fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed) -> Result<(), String> {
+        let checkpoint = read_checkpoint(&self.disk, &self.path.join(id.file_name()))?;
+        let offset = if id == SnapshotId::BOOTSTRAP { -1 } else { id.end_offset - 1 };
+        for record in checkpoint.quorum {
+            note_control(record, offset, &mut replayed.facts);
+        }
+        replayed.last_ms = checkpoint.last_contained_ms;
+        replayed.snapshot = checkpoint.records;
+        replayed.snapshot_end = id.end_offset;
+        Ok(())
+    }
+
+    fn read_log(&self, replayed: &mut Replayed) -> Result<(), String> {
+        let mut offset = self.log.log_start_offset().max(replayed.snapshot_end);
+        // KAFKA-14104: a metadata log that is damaged must not be believed.
+        self.read_from(&mut offset, replayed).map_err(|reason| {
+            match first_damage(&self.disk, &self.path, offset, Offset::MAX) {
+                Ok(Some((path, damage))) => damaged_at(&path, &damage),
+                _ => format!("{}: {reason}", self.path.display()),
+            }
+        })
+    }
+
+    fn read_from(&self, offset: &mut Offset, replayed: &mut Replayed) -> Result<(), String> {
+        let end = self.end();
+        while *offset < end {
+            let read = self.log.read(*offset, REPLAY_CHUNK, true, storage::Isolation::LogEnd);
+            let Some(slice) = read.map_err(|error| error.to_string())?.slice else { break };
+            let bytes = slice.read().map_err(|error| error.to_string())?;
+            let mut position = 0;
+            for batch in Batches::new(&bytes) {
+                let batch = batch.map_err(|error| error.to_string())?;
+                batch.check_crc().map_err(|error| error.to_string())?;
+                let size = batch.bytes().len();
+                let header = *batch.header();
+                take_batch(&bytes.slice(position..position + size), *offset, replayed)?;
+                position += size;
+                replayed.bytes += size as u64;
+                replayed.last_ms = header.max_timestamp();
+                *offset = header.next_offset().max(*offset);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn read_quorum_state(disk: &Disk, directory: &Path) -> Result<Option<QuorumState>, String> {
+    let path = directory.join(QUORUM_STATE_FILE);
+    if !disk.exists(&path) {
+        return Ok(None);
+    }
+    let bytes = disk.read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    QuorumState::parse(&text).map(Some).map_err(|error| format!("{} is corrupt: {error}", path.display()))
+}
+
+/// The snapshot must cover what precedes the log's start. Otherwise topics would be missing, and their logs deleted.
+pub(super) fn check_start(directory: &Path, start: Offset, known: Offset) -> Result<(), String> {
+    if start <= known {
+        return Ok(());
+    }
+    Err(format!(
+        "{} starts at offset {start}, but its snapshots end at {known}: a .checkpoint file is missing; restore \
+             the file or the whole directory from a backup",
+        directory.display()
+    ))
+}
+
+/// The metadata log is damaged: where, and what to do.
+pub fn damaged(what: impl Display) -> String {
+    format!(
+        "the metadata log is corrupt: {what}; restore its directory from a backup, or remove the corrupt segment if \
+         a snapshot covers its records"
+    )
+}
+
+pub(super) fn damaged_at(path: &Path, damage: &Damage) -> String {
+    damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
+}
+
+pub(super) fn read_checkpoint(disk: &Disk, path: &Path) -> Result<Checkpoint, String> {
+    Checkpoint::read(disk, path).map_err(|error| error.to_string())
+}
+
+pub(super) fn take_batch(batch: &Bytes, from: Offset, replayed: &mut Replayed) -> Result<(), String> {
+    let records = Records::new(batch).map_err(|error| error.to_string())?;
+    let control = records.header().is_control();
+    for record in records {
+        let record = record.map_err(|error| error.to_string())?;
+        if record.offset < from {
+            continue;
+        }
+        if control {
+            let key = record.key.unwrap_or_default();
+            let read =
+                ControlRecord::read(&key, record.value.unwrap_or_default()).map_err(|error| error.to_string())?;
+            if let Some(read) = read {
+                note_control(read, record.offset, &mut replayed.facts);
+            }
+        } else {
+            let value =
+                record.value.ok_or_else(|| format!("record {} of the metadata log has no value", record.offset))?;
+            let (decoded, _) = records::metadata::decode(value)
+                .map_err(|error| format!("record {} of the metadata log cannot be read: {error}", record.offset))?;
+            replayed.records.push((record.offset, decoded));
+        }
+    }
+    Ok(())
+}
+
+fn note_control(record: ControlRecord, offset: Offset, facts: &mut LogFacts) {
+    match record {
+        ControlRecord::KRaftVersion(level) => facts.kraft_versions.push((offset, level)),
+        ControlRecord::Voters(voters) => facts.voters.push((offset, voters)),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use records::NoOpRecord;
+    use runtime::Clock;
+    use storage::LogOptions;
+    use types::{CLUSTER_METADATA, TopicPartition, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn a_log_without_the_snapshot_that_it_begins_with_is_not_believed() {
+        let (disk, path) = (Disk::memory(), Path::new("/d"));
+        LogDirectory::format(&disk, path, "c", 1).unwrap();
+        let directory = Arc::new(LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap());
+        let name = TopicPartition::new(CLUSTER_METADATA, 0);
+        let log = directory.create_log(name, Uuid::METADATA_TOPIC, Arc::new(LogOptions::default()));
+        let metadata = MetadataLog::new(disk.clone(), directory, log.clone());
+        let records: Vec<_> = (0..5).map(|_| (MetadataRecord::NoOp(NoOpRecord::default()), 0)).collect();
+        metadata.append_records(&[records], 1, 0).unwrap();
+        metadata.committed(5);
+        let id = SnapshotId { end_offset: 3, epoch: 1 };
+        metadata.write_snapshot(id, &Checkpoint::default(), 30, 0).unwrap();
+        metadata.trim_to(id, 0).unwrap();
+        assert_eq!(metadata.replay().map(|replayed| replayed.records.len()), Ok(2));
+        disk.remove_file(&log.path().join(id.file_name())).unwrap();
+        let refusal = metadata.replay().map(|_| ()).unwrap_err();
+        assert!(refusal.contains("starts at offset 3") && refusal.contains(".checkpoint"), "{refusal}");
+    }
+}

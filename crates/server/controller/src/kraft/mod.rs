@@ -1,0 +1,266 @@
+//! The metadata quorum on this node (KRaft): its replica of the metadata log, and the controller while it leads.
+//!
+//! ```text
+//!  votes, fetches, responses ─┐                          ┌─▶ network: requests to the other voters
+//!  heartbeats ────────────────┼─▶ driver (one thread) ───┼─▶ log: append, fsync, snapshots
+//!  administrative commands ───┘   quorum + controller    └─▶ the committed image, for the publisher
+//! ```
+//!
+//! The driver takes its three queues in that order, so that administrative load cannot cause an election or a fencing.
+
+pub mod bootstrap;
+mod controller;
+#[cfg(test)]
+mod crash_tests;
+mod driver;
+mod events;
+mod fetched;
+mod foreign;
+mod history;
+mod identity;
+mod inspect;
+mod liveness;
+mod log;
+mod network;
+mod roles;
+mod snapshots;
+mod status;
+mod tagged;
+mod worker;
+
+pub use driver::{Driver, DriverParts};
+pub use inspect::inspect;
+pub use liveness::{Liveness, Presence};
+pub use log::damaged;
+pub use network::Contact;
+pub use tagged::Tagged;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::{ClusterImage, Command};
+use parking_lot::Mutex;
+use quorum::Input;
+use quorum::message::{LogSummary, Request, Response};
+use replicas::controller_link::LocalQuorum;
+use runtime::{Clock, Permit};
+use tasks::{BoxFuture, Wakeup, Watched};
+use tokio::sync::oneshot;
+use types::{ErrorCode, NodeId, Offset, Str, Uuid};
+
+pub use replicas::controller_link::ActiveController;
+pub(crate) use replicas::controller_link::Decided;
+use status::Status;
+
+/// The length of each of the driver's queues. Further requests fail with an error that clients retry.
+const MAX_QUEUED: usize = 10_000;
+
+/// A command that waits for the controller.
+#[derive(Debug)]
+struct QueuedCommand {
+    command: Box<Command>,
+    queued_at: Duration,
+    /// The memory of a client's request, held until the controller has decided.
+    _memory: Option<Arc<Permit>>,
+    reply: oneshot::Sender<Decided>,
+}
+
+#[derive(Debug)]
+enum QuorumMessage {
+    /// A request, with the listener on which it arrived and its sender's summary.
+    Request(Str, Request, Option<LogSummary>, oneshot::Sender<Result<Response, ErrorCode>>),
+    /// An `Input::Response`, with its sender's summary.
+    Response(Input, Option<LogSummary>),
+    /// An upgrade of `kraft.version`.
+    Upgrade {
+        level: i16,
+        validate_only: bool,
+        reply: oneshot::Sender<Result<Response, ErrorCode>>,
+    },
+    Input(Input),
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    quorum: VecDeque<QuorumMessage>,
+    /// Commands on which the liveness of brokers and partitions depends.
+    urgent: VecDeque<QueuedCommand>,
+    ordinary: VecDeque<QueuedCommand>,
+    is_closed: bool,
+}
+
+/// The latest committed metadata that the publisher has not taken yet.
+#[derive(Debug)]
+pub struct Committed {
+    pub image: Arc<ClusterImage>,
+    /// The offset of the last record in it.
+    pub offset: Offset,
+    pub kraft_version: i16,
+    /// The checksum of the log's first batch, if it is known.
+    pub origin: Option<u64>,
+    /// The topics that records deleted since the previous one.
+    pub deleted_topics: Vec<Uuid>,
+}
+
+/// The handle of the driver. Clones are the same handle.
+#[derive(Clone, Debug)]
+pub struct Kraft(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    clock: Clock,
+    inbox: Mutex<Inbox>,
+    driver: Arc<Wakeup>,
+    active: Watched<ActiveController>,
+    committed: Mutex<Option<Committed>>,
+    publisher: Arc<Wakeup>,
+    /// The result of the last request to each voter or bootstrap server.
+    contacts: Mutex<BTreeMap<NodeId, Contact>>,
+    summary: Mutex<LogSummary>,
+    status: Status,
+}
+
+impl Kraft {
+    pub fn new(clock: Clock) -> Kraft {
+        Kraft(Arc::new(Shared {
+            clock,
+            inbox: Mutex::default(),
+            driver: Arc::default(),
+            active: Watched::default(),
+            committed: Mutex::default(),
+            publisher: Arc::default(),
+            contacts: Mutex::default(),
+            summary: Mutex::default(),
+            status: Status::default(),
+        }))
+    }
+
+    /// The driver's state and counters.
+    pub fn status(&self) -> &Status {
+        &self.0.status
+    }
+
+    /// What this node tells other nodes about its metadata log.
+    pub fn log_summary(&self) -> LogSummary {
+        self.0.summary.lock().clone()
+    }
+
+    /// Where the active controller is.
+    pub fn active(&self) -> &Watched<ActiveController> {
+        &self.0.active
+    }
+
+    /// Is this node the active controller?
+    pub fn is_active_here(&self) -> bool {
+        matches!(self.0.active.get(), ActiveController::Here(_))
+    }
+
+    /// Is this node the active controller, or did the active controller respond to its last request?
+    pub fn reaches_controller(&self) -> bool {
+        match self.0.active.get() {
+            ActiveController::Here(_) => true,
+            ActiveController::At { id, .. } => self.0.contacts.lock().get(&id).is_none_or(|it| it.problem.is_none()),
+            ActiveController::Unknown | ActiveController::Stopped => false,
+        }
+    }
+
+    /// The result of the last request to each voter or bootstrap server.
+    pub fn contacts(&self) -> Vec<Contact> {
+        self.0.contacts.lock().values().cloned().collect()
+    }
+
+    /// Woken when [`Kraft::take_committed`] has something.
+    pub fn publisher_wakeup(&self) -> Arc<Wakeup> {
+        self.0.publisher.clone()
+    }
+
+    /// Takes the latest committed metadata. There is none until this node has caught up with the leader once.
+    pub fn take_committed(&self) -> Option<Committed> {
+        self.0.committed.lock().take()
+    }
+
+    /// Submits a command to this node's controller, and waits until its records are committed. Fails with
+    /// NOT_CONTROLLER if the controller is not active or resigns first; the records may still commit in that case.
+    pub async fn ask_controller(&self, command: Command, memory: Option<Arc<Permit>>) -> Decided {
+        let (reply, decided) = oneshot::channel();
+        self.enqueue(QueuedCommand {
+            command: Box::new(command),
+            queued_at: self.0.clock.monotonic(),
+            _memory: memory,
+            reply,
+        })?;
+        decided.await.unwrap_or(Err(ErrorCode::NotController))
+    }
+
+    fn enqueue(&self, queued: QueuedCommand) -> Result<(), ErrorCode> {
+        let mut inbox = self.0.inbox.lock();
+        if inbox.is_closed {
+            return Err(ErrorCode::NotController);
+        }
+        let is_heartbeat = matches!(*queued.command, Command::BrokerHeartbeat(_) | Command::HeartbeatWithLogs(..));
+        let is_urgent = is_heartbeat
+            || matches!(*queued.command, Command::FenceBroker(_) | Command::SetFitness(_) | Command::AlterPartition(_));
+        let queue = if is_urgent { &mut inbox.urgent } else { &mut inbox.ordinary };
+        if queue.len() >= MAX_QUEUED {
+            self.0.status.refused.add(1);
+            self.0.status.lost_heartbeats.add(is_heartbeat.into());
+            return Err(ErrorCode::RequestTimedOut);
+        }
+        queue.push_back(queued);
+        self.0.driver.wake();
+        Ok(())
+    }
+
+    /// Passes a request to the quorum. A response with records or snapshot bytes holds them as `Received`.
+    /// BROKER_NOT_AVAILABLE means that the driver has ended or is overloaded.
+    pub async fn ask_quorum(&self, listener: &str, request: Request) -> Result<Response, ErrorCode> {
+        self.ask_quorum_from(listener, request, None).await
+    }
+
+    /// The same for a request that may have come with its sender's summary.
+    pub async fn ask_quorum_from(
+        &self,
+        listener: &str,
+        request: Request,
+        sender: Option<LogSummary>,
+    ) -> Result<Response, ErrorCode> {
+        let (reply, response) = oneshot::channel();
+        self.post(QuorumMessage::Request(listener.into(), request, sender, reply));
+        response.await.unwrap_or(Err(ErrorCode::BrokerNotAvailable))
+    }
+
+    /// Makes the leader of the quorum append a new level of `kraft.version`. Returns before that is committed.
+    pub async fn upgrade(&self, level: i16, validate_only: bool) -> Result<(), ErrorCode> {
+        let (reply, response) = oneshot::channel();
+        self.post(QuorumMessage::Upgrade { level, validate_only, reply });
+        response.await.unwrap_or(Err(ErrorCode::NotController)).map(drop)
+    }
+
+    /// Makes the driver hand over its leadership, if it has it, and end.
+    pub fn shut_down(&self) {
+        self.post(QuorumMessage::Input(Input::Shutdown));
+    }
+
+    fn post(&self, message: QuorumMessage) {
+        let mut inbox = self.0.inbox.lock();
+        // Inputs come from this node, and their number follows its own requests.
+        if !inbox.is_closed
+            && (inbox.quorum.len() < MAX_QUEUED
+                || matches!(message, QuorumMessage::Input(_) | QuorumMessage::Response(..)))
+        {
+            inbox.quorum.push_back(message);
+            self.0.driver.wake();
+        }
+    }
+}
+
+impl LocalQuorum for Kraft {
+    fn active(&self) -> &Watched<ActiveController> {
+        Kraft::active(self)
+    }
+
+    fn ask_controller(&self, command: Command, memory: Option<Arc<Permit>>) -> BoxFuture<'_, Decided> {
+        Box::pin(Kraft::ask_controller(self, command, memory))
+    }
+}

@@ -1,0 +1,227 @@
+//! The quorum's requests to other controllers. Each runs in a task of its own and posts its result to the driver.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorum::message::{self, FetchedRecords, LogSummary, Request, Response};
+use quorum::{Destination, Input};
+use replicas::peers::{Address, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
+use types::{ErrorCode, NodeId};
+use wire::{ApiKey, Records};
+
+use super::tagged::TaggedConnection;
+use super::{ActiveController, Kraft, QuorumMessage, fetched};
+
+/// The quorum has one request in flight to a node, but requests of its earlier roles can still be parked there.
+const MAX_IN_FLIGHT: usize = 16;
+/// New connections that are tried when the leader closes one. A process that ends closes its listener a moment later.
+const PROBES: u32 = 3;
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The result of the last request to a voter or bootstrap server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contact {
+    /// The voter's id; negative for a bootstrap server.
+    pub id: NodeId,
+    pub address: Address,
+    /// Why the request failed.
+    pub problem: Option<PeerError>,
+}
+
+impl Contact {
+    /// Does the problem last until an operator changes a setting?
+    pub fn is_misconfigured(&self) -> bool {
+        matches!(self.problem, Some(PeerError::Misconfigured(_)))
+    }
+}
+
+impl fmt::Display for Contact {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.id {
+            ..0 => write!(f, "bootstrap server {}: ", self.address)?,
+            id => write!(f, "voter {id} at {}: ", self.address)?,
+        }
+        match &self.problem {
+            Some(problem) => write!(f, "{problem}"),
+            None => f.write_str("reachable"),
+        }
+    }
+}
+
+/// Sends the quorum's requests.
+pub(super) struct Network {
+    kraft: Kraft,
+    pool: Pool,
+    lost: LostBrokers,
+    timeout: Duration,
+}
+
+impl Network {
+    pub(super) fn new(kraft: Kraft, peers: Peers, lost: LostBrokers, timeout: Duration) -> Network {
+        Network { kraft, pool: Pool::new(peers, Role::Controller, MAX_IN_FLIGHT), lost, timeout }
+    }
+
+    pub(super) fn send(self: &Arc<Network>, correlation: u64, to: Destination, request: Request) {
+        let network = self.clone();
+        tasks::spawn(async move {
+            let address = Address { host: to.host, port: to.port };
+            let mut sender = None;
+            let asked = tasks::timeout(network.timeout, network.ask(&address, &request, &mut sender)).await;
+            let result = asked.unwrap_or(Err(PeerError::TimedOut));
+            let problem = problem_of(&result);
+            let reply = result.unwrap_or_else(|error| match error {
+                PeerError::Unsupported(_) => Err(ErrorCode::UnsupportedVersion),
+                _ => Err(ErrorCode::BrokerNotAvailable),
+            });
+            // The contact explains a misconfiguration. To the quorum, such a peer is unreachable.
+            let is_misconfigured = matches!(problem, Some(PeerError::Misconfigured(_)))
+                || matches!(reply, Err(ErrorCode::ClusterAuthorizationFailed));
+            let reply = if is_misconfigured { Err(ErrorCode::BrokerNotAvailable) } else { reply };
+            network.kraft.post(QuorumMessage::Response(Input::Response { from: to.id, correlation, reply }, sender));
+            network.note(Contact { id: to.id, address, problem }, is_misconfigured).await;
+        });
+    }
+
+    async fn ask(
+        &self,
+        address: &Address,
+        request: &Request,
+        received: &mut Option<LogSummary>,
+    ) -> Result<Result<Response, ErrorCode>, PeerError> {
+        let mut lease = self.pool.lease(address).await?;
+        self.kraft.status().requests_sent.add(1);
+        let mut peer = TaggedConnection { plain: &mut lease.connection, own: self.kraft.log_summary(), received };
+        let response = exchange(&mut peer, request).await?;
+        self.kraft.status().responses_received.add(1);
+        self.pool.release(lease);
+        Ok(response)
+    }
+
+    async fn note(&self, contact: Contact, is_misconfigured: bool) {
+        let previous = self.kraft.0.contacts.lock().insert(contact.id, contact.clone());
+        let is_serious = is_misconfigured || matches!(contact.problem, Some(PeerError::Malformed(_)));
+        // While the node starts, the start-up reports the contacts.
+        if is_serious && previous.as_ref() != Some(&contact) && self.kraft.status().report().has_caught_up {
+            tracing::warn!("cannot use {contact}");
+        }
+        match contact.problem {
+            None => self.lost.found(contact.id),
+            Some(problem @ (PeerError::Closed | PeerError::Refused)) => self.probe_leader(contact.id, problem).await,
+            Some(_) => {}
+        }
+    }
+
+    /// If the node is the leader and refuses connections, its process has ended, and the election can start now. A
+    /// proxy in front of it accepts each connection and closes it instead.
+    async fn probe_leader(&self, node: NodeId, mut problem: PeerError) {
+        let ActiveController::At { id, epoch, address } = self.kraft.active().get() else { return };
+        if id != node {
+            return;
+        }
+        self.lost.lost(id, false);
+        for attempt in 0..PROBES {
+            if problem == PeerError::Refused {
+                break;
+            }
+            tasks::sleep(PROBE_INTERVAL * attempt).await;
+            match tasks::timeout(self.timeout, self.pool.lease(&address)).await {
+                Some(Ok(lease)) => return self.pool.release(lease),
+                Some(Err(error)) => problem = error,
+                None => return,
+            }
+        }
+        if matches!(problem, PeerError::Refused | PeerError::Closed) {
+            self.lost.lost(id, true);
+            self.kraft.leader_lost(id, epoch);
+        }
+    }
+}
+
+fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option<PeerError> {
+    let code = match result {
+        Err(error) => return Some(error.clone()),
+        Ok(Err(code)) => *code,
+        Ok(Ok(Response::Vote(vote))) => vote.error,
+        Ok(Ok(_)) => return None,
+    };
+    let text = match code {
+        ErrorCode::InconsistentClusterId => {
+            "it belongs to another cluster: format all nodes with the same cluster id, or correct \
+             controller.quorum.voters or controller.quorum.bootstrap.servers"
+        }
+        ErrorCode::InvalidVoterKey => {
+            "the node at this address has a different node id or directory id than in the voter list: use the same \
+             controller.quorum.voters on all nodes"
+        }
+        // A controller also rejects other principals until it has loaded the ACLs, so this can pass.
+        ErrorCode::ClusterAuthorizationFailed => {
+            let text = "this node's principal lacks ClusterAction there: add the principal to super.users";
+            return Some(PeerError::Unreachable(text.to_owned()));
+        }
+        _ => return None,
+    };
+    Some(PeerError::Misconfigured(text.to_owned()))
+}
+
+/// Sends one request in the highest common version. The inner error is the response's top-level error.
+async fn exchange(
+    peer: &mut TaggedConnection<'_>,
+    request: &Request,
+) -> Result<Result<Response, ErrorCode>, PeerError> {
+    Ok(match request {
+        Request::Vote(vote) if vote.pre_vote && peer.version(ApiKey::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
+        Request::Vote(it) => message::VoteResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::Vote),
+        Request::BeginQuorumEpoch(it) => {
+            let response = peer.ask(it.to_wire()).await?;
+            message::BeginQuorumEpochResponse::from_wire(&response).map(Response::BeginQuorumEpoch)
+        }
+        Request::EndQuorumEpoch(it) => {
+            let response = peer.ask(it.to_wire()).await?;
+            message::EndQuorumEpochResponse::from_wire(&response).map(Response::EndQuorumEpoch)
+        }
+        Request::Fetch(it) => fetch(peer, it).await?,
+        Request::FetchSnapshot(it) => {
+            let response = peer.ask(it.to_wire()).await?;
+            message::FetchSnapshotResponse::from_wire(&response).map(Response::FetchSnapshot)
+        }
+        Request::AddVoter(it) => {
+            let response = peer.plain.ask(&it.to_wire(peer.version(ApiKey::AddRaftVoter)?)).await?;
+            Ok(Response::AddVoter(message::AddVoterResponse::from_wire(&response)))
+        }
+        Request::RemoveVoter(it) => {
+            Ok(Response::RemoveVoter(message::RemoveVoterResponse::from_wire(&peer.plain.ask(&it.to_wire()).await?)))
+        }
+        Request::UpdateVoter(it) => {
+            message::UpdateVoterResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::UpdateVoter)
+        }
+        Request::ApiVersions => {
+            let request = wire::ApiVersionsRequest {
+                client_software_name: SOFTWARE_NAME.into(),
+                client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
+            };
+            message::ApiVersionsResponse::from_wire(&peer.plain.ask(&request).await?).map(Response::ApiVersions)
+        }
+        Request::DescribeQuorum => Err(ErrorCode::InvalidRequest),
+    })
+}
+
+async fn fetch(
+    peer: &mut TaggedConnection<'_>,
+    request: &message::FetchRequest,
+) -> Result<Result<Response, ErrorCode>, PeerError> {
+    let version = peer.version(ApiKey::Fetch)?;
+    let response = peer.ask(request.to_wire(version)).await?;
+    let (mut response, records) = match message::FetchResponse::from_wire(response, version) {
+        Ok(read) => read,
+        Err(code) => return Ok(Err(code)),
+    };
+    if let Some(Records::Bytes(bytes)) = records {
+        let batches = fetched::decode(&bytes).map_err(PeerError::Malformed)?.batches;
+        if !batches.is_empty() {
+            response.records = FetchedRecords::Received(batches);
+        }
+    }
+    Ok(Ok(Response::Fetch(response)))
+}

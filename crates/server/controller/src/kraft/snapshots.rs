@@ -1,0 +1,89 @@
+//! Snapshots between nodes (KIP-630): reading pieces for a follower, and downloading and installing the leader's.
+
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use metadata::ClusterImage;
+use quorum::{ControlRecord, Input, PARTIAL_SUFFIX, SnapshotFacts, SnapshotId};
+use replicas::checkpoint::Checkpoint;
+use runtime::Open;
+
+use super::log::MetadataLog;
+
+/// The most bytes of a snapshot in one response.
+const MAX_PIECE: usize = 8 * 1024 * 1024;
+
+/// A downloaded snapshot that passed all checks.
+pub(super) struct Downloaded {
+    pub(super) image: ClusterImage,
+    /// What to tell the quorum once it is installed.
+    pub(super) installed: Input,
+}
+
+impl MetadataLog {
+    fn partial(&self, id: SnapshotId) -> PathBuf {
+        self.path.join(id.file_name().replace(quorum::SUFFIX, PARTIAL_SUFFIX))
+    }
+
+    /// Reads a piece of a snapshot for a follower.
+    pub(super) fn read_snapshot_piece(&self, id: SnapshotId, position: i64, max_bytes: i32) -> io::Result<Bytes> {
+        let file = self.disk.open(&self.path.join(id.file_name()), Open::Read)?;
+        let position = position.max(0) as u64;
+        let left = usize::try_from(file.len()?.saturating_sub(position)).unwrap_or(usize::MAX);
+        let mut piece = vec![0; left.min(max_bytes.max(0) as usize).min(MAX_PIECE)];
+        file.read_exact_at(&mut piece, position)?;
+        Ok(piece.into())
+    }
+
+    /// Writes a piece of a download; the first one replaces an earlier attempt.
+    pub(super) fn write_snapshot_piece(&self, id: SnapshotId, position: i64, piece: &[u8]) -> io::Result<()> {
+        self.disk.create_dir_all_durably(&self.path)?;
+        let file = self.disk.open(&self.partial(id), Open::Create)?;
+        let position = position.max(0) as u64;
+        file.set_len(position)?;
+        file.write_all_at(&[IoSlice::new(piece)], position)
+    }
+
+    /// Deletes a download.
+    pub(super) fn abandon_snapshot(&self, id: SnapshotId) {
+        // The next start deletes a file that stays.
+        let _ = self.disk.remove_file(&self.partial(id));
+    }
+
+    /// Decodes a complete download and applies it to an empty image. This changes nothing.
+    pub(super) fn check_download(&self, id: SnapshotId, current: &ClusterImage) -> Result<Downloaded, String> {
+        let content = Bytes::from(self.disk.read(&self.partial(id)).map_err(|error| error.to_string())?);
+        let checkpoint = Checkpoint::decode(&content)?;
+        let mut image = ClusterImage::new();
+        checkpoint.records.iter().try_for_each(|record| image.apply(record)).map_err(|error| error.to_string())?;
+        // No record removes metadata.version. Such an image would make the broker delete its replicas.
+        if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
+            return Err("it has no metadata.version".to_owned());
+        }
+        let (mut kraft_version, mut voters) = (0, None);
+        for record in checkpoint.quorum {
+            match record {
+                ControlRecord::KRaftVersion(level) => kraft_version = level,
+                ControlRecord::Voters(set) => voters = Some(set),
+                _ => {}
+            }
+        }
+        let snapshot = SnapshotFacts { id, size_bytes: content.len() as i64 };
+        Ok(Downloaded { image, installed: Input::SnapshotInstalled { snapshot, kraft_version, voters } })
+    }
+
+    /// Makes a checked download durable and replaces the log with it. After a crash in between, the next start does
+    /// the second step.
+    pub(super) fn install_snapshot(&self, id: SnapshotId) -> Result<(), String> {
+        let (partial, complete) = (self.partial(id), self.path.join(id.file_name()));
+        let stored = self
+            .disk
+            .open(&partial, Open::ReadWrite)
+            .and_then(|file| file.sync_data())
+            .and_then(|()| self.disk.rename(&partial, &complete))
+            .and_then(|()| self.disk.sync_dir(&self.path));
+        stored.map_err(|error| format!("cannot store {}: {error}", complete.display()))?;
+        self.restart_at(id)
+    }
+}

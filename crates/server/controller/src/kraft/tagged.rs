@@ -1,0 +1,58 @@
+//! Adds this node's `LogSummary` to the quorum's requests, and reads the peer's from the responses.
+
+use quorum::message::LogSummary;
+use replicas::peers::{Connection, PeerError};
+use wire::{ApiKey, Request, UnknownTags};
+
+/// A message that can carry a summary.
+pub trait Tagged {
+    /// The first version with tagged fields.
+    const FLEXIBLE_FROM: i16;
+
+    fn tags(&mut self) -> &mut UnknownTags;
+}
+
+macro_rules! tagged {
+    ($($version:literal: $($message:ident)+;)+) => {$($(
+        impl Tagged for wire::$message {
+            const FLEXIBLE_FROM: i16 = $version;
+
+            fn tags(&mut self) -> &mut UnknownTags {
+                &mut self.unknown_tags
+            }
+        }
+    )+)+};
+}
+
+tagged! {
+    0: VoteRequest VoteResponse FetchSnapshotRequest FetchSnapshotResponse;
+    0: UpdateRaftVoterRequest UpdateRaftVoterResponse;
+    1: BeginQuorumEpochRequest BeginQuorumEpochResponse EndQuorumEpochRequest EndQuorumEpochResponse;
+    12: FetchRequest FetchResponse;
+}
+
+/// A connection on which summaries are exchanged.
+pub(super) struct TaggedConnection<'a> {
+    pub(super) plain: &'a mut Connection,
+    pub(super) own: LogSummary,
+    pub(super) received: &'a mut Option<LogSummary>,
+}
+
+impl TaggedConnection<'_> {
+    pub(super) fn version(&self, api: ApiKey) -> Result<i16, PeerError> {
+        self.plain.version(api)
+    }
+
+    /// Sends a request in the highest common version.
+    pub(super) async fn ask<R>(&mut self, mut request: R) -> Result<R::Response, PeerError>
+    where
+        R: Request<Response: Tagged> + Tagged,
+    {
+        if self.version(R::API)? >= R::FLEXIBLE_FROM {
+            self.own.write(request.tags());
+        }
+        let mut response = self.plain.ask(&request).await?;
+        *self.received = LogSummary::read(response.tags());
+        Ok(response)
+    }
+}

@@ -1,0 +1,245 @@
+//! Groups in a host: their ledger, and its records in the batches of the offsets topic.
+//!
+//! Offsets that are committed in a transaction stand in transactional batches, and its end is a control batch, as in any partition.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use batch::{BatchBuilder, BatchError, BatchView, EndTransactionMarker, NO_SEQUENCE, Record, Records};
+use bytes::Bytes;
+use groups::{
+    Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, ShareAnswer, ShareCommand, Soft, Tally,
+    Topics,
+};
+use machine::{Now, Ticket};
+use observe::Counter;
+use storage::Origin;
+use types::ErrorCode;
+
+use super::group_log::GroupLog;
+use super::host::Host;
+use super::hosted::{Hosted, Terms};
+use super::topics::ClusterTopics;
+use super::uncommitted::Part;
+
+/// The parts of a group's state. The end of a transaction can change the offsets of any group.
+const MEMBERS: &str = "members";
+const OFFSETS: &str = "offsets";
+const TRANSACTIONS: &str = "transactions";
+
+impl Hosted for GroupCoordinator {
+    type Options = GroupOptions;
+    type World = Arc<ClusterTopics>;
+    type Counts = GroupCounts;
+
+    const HOLDS: &'static str = "groups";
+
+    fn takes_below_min_isr(_: &Command) -> bool {
+        true
+    }
+
+    fn writes(record: &GroupRecord) -> Option<Part> {
+        match record {
+            GroupRecord::OffsetCommit { key, .. } | GroupRecord::TransactionalOffsetCommit { key, .. } => {
+                Some(Part::of(OFFSETS, &key.group))
+            }
+            GroupRecord::EndTransaction { .. } => Some(Part::of(TRANSACTIONS, "")),
+            _ => record.group_id().map(|group| Part::of(MEMBERS, group)),
+        }
+    }
+
+    fn reads(command: &Command) -> Option<Vec<Part>> {
+        let group = match command {
+            Command::Heartbeat(heartbeat) => &heartbeat.group_id,
+            Command::ConsumerHeartbeat(heartbeat) => &heartbeat.group_id,
+            Command::StreamsHeartbeat(heartbeat) => &heartbeat.group_id,
+            Command::Share(group_id, ShareCommand::Heartbeat(_)) => group_id,
+            Command::FetchOffsets(fetch) => {
+                let parts =
+                    fetch.groups.iter().flat_map(|it| [MEMBERS, OFFSETS].map(|kind| Part::of(kind, &it.group_id)));
+                return Some(parts.chain([Part::of(TRANSACTIONS, "")]).collect());
+            }
+            _ => return None,
+        };
+        Some(vec![Part::of(MEMBERS, group)])
+    }
+
+    fn gone() -> Answer {
+        Answer::Done(ErrorCode::NotCoordinator)
+    }
+
+    fn resume(&self, options: GroupOptions, world: &Arc<ClusterTopics>, now: Now) -> Soft {
+        let soft = GroupCoordinator::resume(self, options, now).with_topics(Topics::new(world.clone()));
+        soft.with_usage(world.usage().clone())
+    }
+
+    fn abandon(soft: &mut Soft, code: ErrorCode) -> Vec<(Ticket, Answer)> {
+        soft.abandon(code)
+    }
+
+    /// Nobody says again that a topic is deleted, and one of the same name must not begin with its offsets.
+    fn unfinished(soft: &mut Soft) -> Option<Command> {
+        Some(soft.take_deleted_topics()).filter(|topics| !topics.is_empty()).map(Command::TopicsDeleted)
+    }
+
+    fn set_options(soft: &mut Soft, options: GroupOptions) {
+        soft.set_options(options);
+    }
+
+    fn encode(records: &[GroupRecord], terms: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String> {
+        let origin = Origin::Coordinator { transaction_version: terms.transaction_version };
+        Ok((encode(records, now_ms)?, origin))
+    }
+
+    fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
+        decode(batch)
+    }
+
+    /// A commit tells at most that its member is alive, which is true whatever becomes of the offsets.
+    fn leaves_soft_alone(records: &[GroupRecord]) -> bool {
+        records.iter().all(|record| {
+            matches!(
+                record,
+                GroupRecord::OffsetCommit { value: Some(_), .. }
+                    | GroupRecord::TransactionalOffsetCommit { .. }
+                    | GroupRecord::EndTransaction { .. }
+            )
+        })
+    }
+
+    fn count(&self, soft: &mut Soft, counts: &GroupCounts) {
+        self.share_usage(soft);
+        let tally = soft.take_tally();
+        if tally != Tally::default() {
+            counts.add(&tally);
+        }
+    }
+
+    fn log_events(soft: &mut Soft, counts: &GroupCounts, now: Duration) {
+        soft.take_events().iter().for_each(|event| counts.log.event(event, now));
+    }
+
+    fn carry_out(host: &Arc<Host<GroupCoordinator>>, order: Answer) {
+        let persister = host.world().persister.get().and_then(Weak::upgrade);
+        if let (Answer::Share(ShareAnswer::Order(order)), Some(persister)) = (order, persister) {
+            persister.accept(host.clone(), order);
+        }
+    }
+}
+
+/// What group coordinators have decided since the node started.
+#[derive(Debug, Default)]
+pub struct GroupCounts {
+    committed: Counter,
+    expired: Counter,
+    deleted: Counter,
+    classic_rebalances: Counter,
+    consumer_rebalances: Counter,
+    streams_rebalances: Counter,
+    share_rebalances: Counter,
+    /// A group has gone without its assignment since that was last said.
+    lacks_memory: AtomicBool,
+    pub log: GroupLog,
+}
+
+impl GroupCounts {
+    fn add(&self, tally: &Tally) {
+        self.committed.add(tally.offsets_committed);
+        self.expired.add(tally.offsets_expired);
+        self.deleted.add(tally.offsets_deleted);
+        self.classic_rebalances.add(tally.classic_rebalances);
+        self.consumer_rebalances.add(tally.consumer_rebalances);
+        self.streams_rebalances.add(tally.streams_rebalances);
+        self.share_rebalances.add(tally.share_rebalances);
+        if tally.targets_put_off > 0 {
+            self.lacks_memory.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Says so where a group has gone without its assignment since the last call: its members hear of no error.
+    pub fn warn_of_memory(&self) {
+        if self.lacks_memory.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                "not enough memory to assign a group's partitions; the group stays in Assigning with its current \
+                 partitions: raise vltava.group.memory.bytes or vltava.memory.bytes"
+            );
+        }
+    }
+
+    /// Every count, under Kafka's name for what is counted.
+    pub fn named(&self) -> [(&'static str, u64); 7] {
+        [
+            ("offset_commit", self.committed.value()),
+            ("offset_expiration", self.expired.value()),
+            ("offset_deletion", self.deleted.value()),
+            ("group_completed_rebalance", self.classic_rebalances.value()),
+            ("consumer_group_rebalance", self.consumer_rebalances.value()),
+            ("streams_group_rebalance", self.streams_rebalances.value()),
+            ("share_group_rebalance", self.share_rebalances.value()),
+        ]
+    }
+}
+
+fn encode(records: &[GroupRecord], now_ms: i64) -> Result<Bytes, String> {
+    if let [GroupRecord::EndTransaction { producer, coordinator_epoch, committed }] = records {
+        let marker = EndTransactionMarker { committed: *committed, coordinator_epoch: *coordinator_epoch };
+        let builder = BatchBuilder::end_transaction(producer.id, producer.epoch, now_ms, marker);
+        return builder.build().map_err(|error| error.to_string());
+    }
+    let mut builder = BatchBuilder::new(0);
+    let producer = producer_of(records.first());
+    if let Some(producer) = producer {
+        builder = builder.producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();
+    }
+    for record in records {
+        if producer_of(Some(record)) != producer {
+            return Err("one batch belongs to one transaction, or to none".to_owned());
+        }
+        let encoded = record.to_bytes().map_err(|error| error.to_string())?;
+        let (key, value) = encoded.ok_or("the end of a transaction is a batch of its own")?;
+        builder.append(now_ms, Some(&key), value.as_deref(), &[]);
+    }
+    builder.build().map_err(|error| error.to_string())
+}
+
+fn producer_of(record: Option<&GroupRecord>) -> Option<Producer> {
+    match record {
+        Some(GroupRecord::TransactionalOffsetCommit { producer, .. }) => Some(*producer),
+        _ => None,
+    }
+}
+
+/// The records of one batch. A record that cannot be read is left out, with a line in the log: one damaged record must not make
+/// all groups of the partition unusable.
+fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
+    let header = *BatchView::parse_stored(batch)?.header();
+    let producer = Producer { id: header.producer_id(), epoch: header.producer_epoch() };
+    let transaction = header.is_transactional().then_some(producer);
+    let mut decoded = Vec::with_capacity(header.count().max(0) as usize);
+    for record in Records::new(batch)? {
+        let record = record?;
+        let offset = record.offset;
+        let read = if header.is_control() {
+            control(&record, producer)
+        } else {
+            let key = record.key.unwrap_or_default();
+            let read = GroupRecord::from_bytes(key, record.value, transaction);
+            read.map(Some).map_err(|error| error.to_string())
+        };
+        match read {
+            Ok(record) => decoded.extend(record),
+            Err(error) => tracing::warn!(offset, %error, "skipped an unreadable record in __consumer_offsets"),
+        }
+    }
+    Ok(decoded)
+}
+
+fn control(record: &Record, producer: Producer) -> Result<Option<GroupRecord>, String> {
+    let marker = EndTransactionMarker::parse(record.key.as_deref(), record.value.as_deref());
+    Ok(marker.map_err(|error| error.to_string())?.map(|marker| GroupRecord::EndTransaction {
+        producer,
+        coordinator_epoch: marker.coordinator_epoch,
+        committed: marker.committed,
+    }))
+}

@@ -1,0 +1,579 @@
+//! One coordinator: the ledger of one partition of an internal topic, its log, and those who wait for answers.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use batch::Batches;
+use machine::{DRIVER, Decision, Now, Ticket};
+use parking_lot::{Mutex, MutexGuard};
+use replicas::partition::{Partition, Term, Unacknowledged};
+use runtime::Clock;
+use tokio::sync::{Notify, oneshot};
+use types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::hosted::{Counted, Hosted, Terms};
+use super::uncommitted::{Part, Uncommitted};
+
+/// What a ledger is told while it is being loaded, at most; of more it hears nothing, and finds out when it looks.
+const MOST_TOLD: usize = 10_000;
+/// The pause after which a ledger goes on whose log has refused; it doubles with each refusal in a row.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// That pause at the most.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// How often the pause doubles while the ISR is below `min.insync.replicas`.
+const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
+/// The most responses that wait for the log. Further requests fail with COORDINATOR_NOT_AVAILABLE.
+pub(super) const MAX_HELD_BACK: usize = 20_000;
+/// An fsync that takes this long counts as failed.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Bytes read at once while loading.
+const LOAD_CHUNK: u32 = 4 * 1024 * 1024;
+
+/// One coordinator.
+#[derive(Debug)]
+pub struct Host<L: Hosted> {
+    partition: Arc<Partition>,
+    /// The host reads and writes only in the term in which it was made.
+    term: Term,
+    clock: Clock,
+    commit_timeout: Duration,
+    sooner: Arc<Notify>,
+    world: L::World,
+    counted: Arc<Counted<L::Counts>>,
+    /// The length of `held_back`.
+    backlog: AtomicUsize,
+    state: Mutex<State<L>>,
+}
+
+#[derive(Debug)]
+struct State<L: Hosted> {
+    phase: Phase<L>,
+    options: L::Options,
+    next_ticket: Ticket,
+    /// Who waits, by ticket.
+    waiting: HashMap<Ticket, Waiter<L>>,
+    uncommitted: Uncommitted,
+    /// Answers that are known but wait for the log to be committed up to an offset.
+    held_back: VecDeque<(Offset, Ticket, L::Answer)>,
+    /// A task waits for the log to be committed.
+    releasing: bool,
+    /// The moment at which the time keeper will come by.
+    armed: Option<Duration>,
+    /// What the ledger was told while it was being loaded, at most `MOST_TOLD`.
+    told_meanwhile: Vec<L::Command>,
+    /// How often in a row the log has not taken what was decided, or could not be read.
+    refusals: u32,
+}
+
+#[derive(Debug)]
+struct Waiter<L: Hosted> {
+    sender: oneshot::Sender<L::Answer>,
+    /// See [`Hosted::reads`].
+    reads: Option<Vec<Part>>,
+}
+
+#[derive(Debug)]
+enum Phase<L: Hosted> {
+    Loading,
+    /// The log has refused: nothing is decided for a while. The ledger still is what the log says.
+    Pausing(Box<L>),
+    Ready(Box<(L, L::Soft)>),
+    Gone,
+}
+
+/// A question that was asked.
+#[derive(Debug)]
+pub struct Asked<L: Hosted> {
+    /// Names the question.
+    pub ticket: Ticket,
+    answer: oneshot::Receiver<L::Answer>,
+}
+
+impl<L: Hosted> Asked<L> {
+    /// The answer. A coordinator that goes away answers with an error first.
+    pub async fn answer(self) -> L::Answer {
+        self.answer.await.unwrap_or_else(|_| L::gone())
+    }
+
+    /// The answer, without giving the question away.
+    pub async fn answered(&mut self) -> L::Answer {
+        (&mut self.answer).await.unwrap_or_else(|_| L::gone())
+    }
+}
+
+impl<L: Hosted> Host<L> {
+    pub(super) fn new(
+        partition: Arc<Partition>,
+        term: Term,
+        options: L::Options,
+        world: L::World,
+        clock: Clock,
+        commit_timeout: Duration,
+        sooner: Arc<Notify>,
+        counted: Arc<Counted<L::Counts>>,
+    ) -> Host<L> {
+        let state = State {
+            phase: Phase::Loading,
+            options,
+            next_ticket: DRIVER + 1,
+            waiting: HashMap::new(),
+            uncommitted: Uncommitted::default(),
+            held_back: VecDeque::new(),
+            releasing: false,
+            armed: None,
+            told_meanwhile: Vec::new(),
+            refusals: 0,
+        };
+        Host {
+            partition,
+            term,
+            clock,
+            commit_timeout,
+            sooner,
+            world,
+            counted,
+            backlog: AtomicUsize::new(0),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// What orders are carried out with.
+    pub(super) fn world(&self) -> &L::World {
+        &self.world
+    }
+
+    /// The coordinator epoch, which is the partition's leader epoch; `None` once this host's term has ended.
+    pub(super) fn epoch(&self) -> Option<LeaderEpoch> {
+        if types::canary::planted("deposed-coordinator-uses-new-epoch") {
+            return Some(self.partition.leader_epoch());
+        }
+        self.partition.epoch_in(self.term)
+    }
+
+    pub(super) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    /// The number of the partition.
+    pub(super) fn number(&self) -> i32 {
+        self.partition.number()
+    }
+
+    fn now(&self) -> Now {
+        Now { monotonic: self.clock.monotonic(), wall_ms: self.clock.now_ms() }
+    }
+
+    /// Is there nothing to load?
+    pub(super) fn is_trivial(&self) -> bool {
+        self.partition.log_start() == self.partition.log_end()
+    }
+
+    /// Rebuilds the ledger from its log. Where that cannot be read it is tried again: somebody may set it right, and nobody else leads.
+    pub(super) fn load(self: &Arc<Host<L>>) {
+        let began = self.clock.monotonic();
+        let (ledger, uncommitted) = match self.replay() {
+            Ok(replayed) => replayed,
+            Err(error) => {
+                let mut state = self.state.lock();
+                if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
+                    tracing::error!(partition = %self.partition, %error, "cannot load {}; their requests are rejected until loading succeeds", L::HOLDS);
+                    self.go_on_later(&mut state);
+                }
+                return;
+            }
+        };
+        let took = self.clock.monotonic().saturating_sub(began);
+        self.counted.loads.record(took.as_micros() as u64);
+        let mut state = self.state.lock();
+        if matches!(state.phase, Phase::Loading) {
+            state.uncommitted = uncommitted;
+            tracing::debug!(partition = %self.partition, "loaded {}", L::HOLDS);
+            self.begin(state, ledger);
+        }
+    }
+
+    /// The ledger decides from now on, first of all on what it was told meanwhile.
+    fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
+        let soft = ledger.resume(state.options.clone(), &self.world, self.now());
+        state.phase = Phase::Ready(Box::new((ledger, soft)));
+        self.arm(&mut state);
+        let told = std::mem::take(&mut state.told_meanwhile);
+        drop(state);
+        told.into_iter().for_each(|command| self.tell(command));
+    }
+
+    fn replay(&self) -> Result<(L, Uncommitted), String> {
+        let (start, end, mut tail) = (self.partition.log_start(), self.partition.log_end(), L::REPLAY_TAIL);
+        loop {
+            let from = end.saturating_sub(tail).max(start);
+            let replayed = self.replay_from(from)?;
+            if from == start || replayed.0.is_complete_from(from) {
+                return Ok(replayed);
+            }
+            tail = tail.saturating_mul(8);
+        }
+    }
+
+    fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
+        let (mut uncommitted, committed) = (Uncommitted::default(), self.safe_end());
+        let mut ledger = L::default();
+        let end = self.partition.log_end();
+        while offset < end {
+            let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
+            let Some(slice) = slice else { break };
+            let bytes = slice.read().map_err(|error| error.to_string())?;
+            let mut position = 0;
+            for batch in Batches::stored(&bytes) {
+                let batch = batch.map_err(|error| error.to_string())?;
+                batch.check_crc().map_err(|error| error.to_string())?;
+                let size = batch.bytes().len();
+                let next = batch.header().next_offset();
+                let whole = bytes.slice(position..position + size);
+                position += size;
+                if next > offset {
+                    let records = L::decode(&whole).map_err(|error| error.to_string())?;
+                    ledger.start_batch(batch.header().base_offset());
+                    records.iter().for_each(|record| ledger.apply(record));
+                    if next > committed {
+                        records.iter().for_each(|record| uncommitted.wrote(L::writes(record), next));
+                    }
+                    offset = next;
+                }
+            }
+        }
+        Ok((ledger, uncommitted))
+    }
+
+    /// Asks the ledger. Decision, append and application happen before this returns; only the answer may take longer.
+    pub(super) fn ask(self: &Arc<Host<L>>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
+        self.ask_with(command, &Terms::default())
+    }
+
+    /// Fails while too many responses wait for the log.
+    pub(super) fn check_backlog(&self) -> Result<(), ErrorCode> {
+        if self.backlog.load(Ordering::Relaxed) < MAX_HELD_BACK {
+            Ok(())
+        } else {
+            Err(ErrorCode::CoordinatorNotAvailable)
+        }
+    }
+
+    /// Like [`Host::ask`], with terms for the log.
+    pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
+        // Also those who wait for the state wait for the disk, if the one who has it does.
+        self.partition.with_patience(|| self.ask_now(command, terms))
+    }
+
+    fn ask_now(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
+        let mut state = self.state.lock();
+        match &state.phase {
+            Phase::Loading | Phase::Pausing(_) => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Phase::Gone => return Err(ErrorCode::NotCoordinator),
+            Phase::Ready(_) => {}
+        }
+        // What cannot be written anyway is refused before anything is decided.
+        self.partition.term_to_append(Some(self.term), !L::takes_below_min_isr(&command)).map_err(
+            |error| match error.code() {
+                ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
+                _ => ErrorCode::CoordinatorNotAvailable,
+            },
+        )?;
+        let ticket = state.next_ticket;
+        state.next_ticket += 1;
+        let (sender, answer) = oneshot::channel();
+        state.waiting.insert(ticket, Waiter { sender, reads: L::reads(&command) });
+        let now = self.now();
+        self.decide(&mut state, terms, |ledger, soft| ledger.decide(soft, now, ticket, command));
+        Ok(Asked { ticket, answer })
+    }
+
+    /// Tells the ledger something that nobody waits for; one that is being loaded, or pauses, hears it afterwards.
+    pub(super) fn tell(self: &Arc<Host<L>>, command: L::Command) {
+        // A coordinator that is gone has nothing to hear.
+        let _ = self.try_tell(command);
+    }
+
+    /// The same, with the error of a coordinator that cannot take the command now.
+    pub(super) fn try_tell(self: &Arc<Host<L>>, command: L::Command) -> Result<(), ErrorCode> {
+        {
+            let mut state = self.state.lock();
+            if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
+                if state.told_meanwhile.len() < MOST_TOLD {
+                    state.told_meanwhile.push(command);
+                }
+                return Ok(());
+            }
+        }
+        self.ask(command).map(|_| ())
+    }
+
+    /// Lets time pass; says when it wants to be called again.
+    pub(super) fn expire(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
+        self.partition.with_patience(|| self.expire_now(now))
+    }
+
+    fn expire_now(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let Phase::Ready(ready) = &state.phase else {
+            state.armed = None;
+            return None;
+        };
+        let Some(deadline) = ready.0.deadline(&ready.1) else {
+            state.armed = None;
+            return None;
+        };
+        if deadline <= now {
+            let now = self.now();
+            self.decide(&mut state, &Terms::default(), |ledger, soft| ledger.expire(soft, now));
+        }
+        let Phase::Ready(ready) = &state.phase else { return None };
+        let next = ready.0.deadline(&ready.1);
+        state.armed = next;
+        next
+    }
+
+    fn decide(
+        self: &Arc<Host<L>>,
+        state: &mut State<L>,
+        terms: &Terms,
+        decide: impl FnOnce(&L, &mut L::Soft) -> Decision<L::Record, L::Answer>,
+    ) {
+        let Phase::Ready(ready) = &mut state.phase else { return };
+        let (ledger, soft) = &mut **ready;
+        let decision = decide(ledger, soft);
+        let base_offset = self.partition.log_end();
+        match self.append(&decision.records, terms) {
+            Ok(()) => {
+                if !decision.records.is_empty() {
+                    state.refusals = 0;
+                    ledger.start_batch(base_offset);
+                }
+                decision.records.iter().for_each(|record| ledger.apply(record));
+                ledger.count(soft, &self.counted.decisions);
+                L::log_events(soft, &self.counted.decisions, self.clock.monotonic());
+                self.hold_back(state, decision);
+                self.release(state);
+                self.arm(state);
+            }
+            Err(code) if L::leaves_soft_alone(&decision.records) => {
+                // What did not happen does not count.
+                ledger.count(soft, &L::Counts::default());
+                for (ticket, answer) in decision.answers {
+                    if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                        let _ = sender.send(L::refuse(answer, code));
+                    }
+                }
+            }
+            Err(code) => self.start_over(state, decision, code),
+        }
+    }
+
+    /// Queues the responses behind the log's end, except those that depend on committed records only.
+    fn hold_back(&self, state: &mut State<L>, decision: Decision<L::Record, L::Answer>) {
+        let (end, committed) = (self.partition.log_end(), self.safe_end());
+        if end > committed {
+            decision.records.iter().for_each(|record| state.uncommitted.wrote(L::writes(record), end));
+        }
+        for (ticket, answer) in decision.answers {
+            let reads = state.waiting.get(&ticket).and_then(|waiter| waiter.reads.as_deref());
+            if reads.is_none_or(|parts| state.uncommitted.end_of(parts) > committed) {
+                state.held_back.push_back((end, ticket, answer));
+            } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                // The client may have disconnected.
+                let _ = sender.send(answer);
+            }
+        }
+    }
+
+    fn append(&self, records: &[L::Record], terms: &Terms) -> Result<(), ErrorCode> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let (batch, origin) = L::encode(records, terms, self.clock.now_ms()).map_err(|error| {
+            tracing::error!(partition = %self.partition, %error, "cannot encode the records of {}", L::HOLDS);
+            ErrorCode::UnknownServerError
+        })?;
+        let appended = self.partition.append_own(Some(self.term), &batch, origin, terms.guard);
+        appended.map(|_| ()).map_err(|error| {
+            static LINE: observe::Seldom = observe::Seldom::new();
+            LINE.say(self.clock.monotonic(), |left_out| {
+                let partition = &self.partition;
+                tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
+            });
+            error.code()
+        })
+    }
+
+    /// Everything before it is as safe as `acks=all` promises.
+    fn safe_end(&self) -> Offset {
+        if types::canary::planted("commit-answered-before-its-record") {
+            return Offset::MAX;
+        }
+        self.partition.acknowledged_end(self.term).unwrap_or(types::NO_OFFSET)
+    }
+
+    /// Lets the answers go whose records are safe.
+    fn release(self: &Arc<Host<L>>, state: &mut State<L>) {
+        let committed = self.safe_end();
+        while state.held_back.front().is_some_and(|(end, ..)| *end <= committed) {
+            let Some((_, ticket, answer)) = state.held_back.pop_front() else { break };
+            if ticket == DRIVER {
+                L::carry_out(self, answer);
+            } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                // The client may have hung up.
+                let _ = sender.send(answer);
+            }
+        }
+        self.backlog.store(state.held_back.len(), Ordering::Relaxed);
+        if let (Some(&(end, ..)), false) = (state.held_back.front(), state.releasing) {
+            state.releasing = true;
+            let host = self.clone();
+            tasks::spawn(async move { host.release_at(end).await });
+        }
+    }
+
+    /// Waits until the records before `end` are safe, and then lets the responses go.
+    async fn release_at(self: Arc<Host<L>>, end: Offset) {
+        let committed = self.partition.committed(self.term, end, tasks::now() + self.commit_timeout).await;
+        let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
+        let is_unsynced = committed != Err(ErrorCode::RequestTimedOut) && self.safe_end() < end;
+        // The term is over, or the directory is offline, so nothing more is acknowledged.
+        if self.epoch().is_none()
+            || is_unsynced && !self.partition.acknowledged(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
+        {
+            return self.resign();
+        }
+        let mut state = self.state.lock();
+        if committed == Err(ErrorCode::RequestTimedOut) {
+            // The records may still commit. Side effects stay queued for that; clients get an error and retry.
+            for (end, ticket, answer) in std::mem::take(&mut state.held_back) {
+                match state.waiting.remove(&ticket) {
+                    Some(Waiter { sender, .. }) => drop(sender.send(L::refuse(answer, ErrorCode::RequestTimedOut))),
+                    None if ticket == DRIVER => state.held_back.push_back((end, ticket, answer)),
+                    None => {}
+                }
+            }
+        }
+        state.releasing = false;
+        state.uncommitted.committed(self.safe_end());
+        self.release(&mut state);
+    }
+
+    /// The log did not take the records: what was decided is refused. The ledger never heard of them and stays; what need not survive was
+    /// changed by the decision and begins anew. The same may be decided again at once (a time is over), so a log that goes on refusing is
+    /// given more and more time.
+    fn start_over(
+        self: &Arc<Host<L>>,
+        state: &mut State<L>,
+        decision: Decision<L::Record, L::Answer>,
+        code: ErrorCode,
+    ) {
+        let Phase::Ready(ready) = std::mem::replace(&mut state.phase, Phase::Loading) else { return };
+        let (ledger, mut soft) = *ready;
+        state.phase = Phase::Pausing(Box::new(ledger));
+        state.armed = None;
+        state.told_meanwhile.extend(L::unfinished(&mut soft));
+        let abandoned = L::abandon(&mut soft, code);
+        let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
+        for (ticket, answer) in abandoned.into_iter().chain(refused) {
+            if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                let _ = sender.send(answer);
+            }
+        }
+        if code == ErrorCode::NotEnoughReplicas {
+            // The ISR can grow at any moment, so the pause stays short.
+            state.refusals = state.refusals.min(MAX_DOUBLINGS_BELOW_MIN_ISR);
+        }
+        self.go_on_later(state);
+    }
+
+    /// Each time in a row it takes longer.
+    fn go_on_later(self: &Arc<Host<L>>, state: &mut State<L>) {
+        let pause = (FIRST_PAUSE * 2_u32.pow(state.refusals.min(10))).min(LONGEST_PAUSE);
+        state.refusals = state.refusals.saturating_add(1);
+        let host = self.clone();
+        tasks::spawn(async move {
+            tasks::sleep(pause).await;
+            tasks::spawn_blocking(move || host.go_on());
+        });
+    }
+
+    fn go_on(self: &Arc<Host<L>>) {
+        let mut state = self.state.lock();
+        let phase = std::mem::replace(&mut state.phase, Phase::Loading);
+        match phase {
+            Phase::Pausing(ledger) => self.begin(state, *ledger),
+            Phase::Loading => {
+                drop(state);
+                self.load();
+            }
+            other => state.phase = other,
+        }
+    }
+
+    /// The partition moves away: whoever waits is told.
+    pub(super) fn resign(&self) {
+        let mut state = self.state.lock();
+        if let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Gone) {
+            for (ticket, answer) in L::abandon(&mut ready.1, ErrorCode::NotCoordinator) {
+                if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
+                    let _ = sender.send(answer);
+                }
+            }
+        }
+        state.waiting.clear();
+        state.held_back.clear();
+    }
+
+    pub(super) fn set_options(&self, options: &L::Options) {
+        let mut state = self.state.lock();
+        state.options = options.clone();
+        if let Phase::Ready(ready) = &mut state.phase {
+            L::set_options(&mut ready.1, options.clone());
+        }
+    }
+
+    /// Looks something up in the ledger; nothing while it is not there.
+    pub(super) fn look<T: Default>(&self, look: impl FnOnce(&L, &L::Soft) -> T) -> T {
+        match &self.state.lock().phase {
+            Phase::Ready(ready) => look(&ready.0, &ready.1),
+            _ => T::default(),
+        }
+    }
+
+    /// How far it is, in Kafka's words.
+    pub(super) fn phase(&self) -> &'static str {
+        match &self.state.lock().phase {
+            Phase::Loading | Phase::Pausing(_) => "loading",
+            Phase::Ready(_) => "active",
+            Phase::Gone => "failed",
+        }
+    }
+
+    /// Wakes the time keeper if a deadline came nearer.
+    fn arm(&self, state: &mut State<L>) {
+        let Phase::Ready(ready) = &state.phase else { return };
+        let deadline = ready.0.deadline(&ready.1);
+        let nearer = match (deadline, state.armed) {
+            (Some(deadline), Some(armed)) => deadline < armed,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        if nearer {
+            state.armed = deadline;
+            self.sooner.notify_one();
+        }
+    }
+}
+
+#[cfg(any(test, feature = "simulation"))]
+impl<L: Hosted + PartialEq> Host<L> {
+    /// Does the ledger know what its log says, and nothing else?
+    pub(super) fn is_as_logged(&self) -> bool {
+        let replayed = self.replay();
+        matches!((&self.state.lock().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)
+    }
+}

@@ -1,0 +1,108 @@
+//! `Hosted`: what a host must know of the ledger that it runs.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use batch::BatchError;
+use bytes::Bytes;
+use machine::{Ledger, Now, Ticket};
+use observe::Summary;
+use storage::{Origin, VerificationGuard};
+use types::{ErrorCode, Offset};
+
+use super::host::Host;
+use super::uncommitted::Part;
+
+/// A ledger over the partitions of one internal topic.
+pub trait Hosted:
+    Ledger<Record: Debug + Send, Command: Clone + Debug + Send, Answer: Debug + Send, Soft: Debug + Send>
+    + Debug
+    + Default
+    + Send
+    + Sized
+    + 'static
+{
+    /// Its settings.
+    type Options: Clone + Debug + Send + Sync;
+    /// What it sees of the node, and what its orders are carried out with.
+    type World: Clone + Debug + Send + Sync;
+    /// What is counted of its decisions.
+    type Counts: Debug + Default + Send + Sync;
+
+    /// What it holds, for the log.
+    const HOLDS: &'static str;
+    /// The number of records at the log's end that a load tries first; see [`Hosted::is_complete_from`].
+    const REPLAY_TAIL: Offset = Offset::MAX;
+
+    /// Called before the records of a batch are applied.
+    fn start_batch(&mut self, _base_offset: Offset) {}
+
+    /// Whether a replay from this offset, after the log start offset, has rebuilt the whole state.
+    fn is_complete_from(&self, _offset: Offset) -> bool {
+        false
+    }
+
+    /// Does it take this command while its ISR is below `min.insync.replicas`? A write fails then.
+    fn takes_below_min_isr(command: &Self::Command) -> bool;
+
+    /// The part of the state that a record changes; `None` for any.
+    fn writes(_record: &Self::Record) -> Option<Part> {
+        None
+    }
+
+    /// The parts of the state that the response to a command depends on, its own writes included; `None` for all.
+    fn reads(_command: &Self::Command) -> Option<Vec<Part>> {
+        None
+    }
+
+    /// The answer of a coordinator that is gone.
+    fn gone() -> Self::Answer;
+
+    /// The soft state of a ledger that starts now.
+    fn resume(&self, options: Self::Options, world: &Self::World, now: Now) -> Self::Soft;
+
+    /// Answers all who wait, because the partition moves away or its log failed.
+    fn abandon(soft: &mut Self::Soft, code: ErrorCode) -> Vec<(Ticket, Self::Answer)>;
+
+    /// What the last decision was to do without being asked again, now that the log has refused it.
+    fn unfinished(soft: &mut Self::Soft) -> Option<Self::Command>;
+
+    /// Changes the settings.
+    fn set_options(soft: &mut Self::Soft, options: Self::Options);
+
+    /// One batch with these records, to be appended by the leader.
+    fn encode(records: &[Self::Record], terms: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String>;
+
+    /// The records of one batch of the log, in their order.
+    fn decode(batch: &Bytes) -> Result<Vec<Self::Record>, BatchError>;
+
+    /// Did the decision on these records leave the soft state alone? Then nothing has to be rebuilt if the log refuses them.
+    fn leaves_soft_alone(records: &[Self::Record]) -> bool;
+
+    /// Counts what was decided since this was called last, and the memory that it takes.
+    fn count(&self, soft: &mut Self::Soft, counts: &Self::Counts);
+
+    /// Logs the events of the decisions since the last call.
+    fn log_events(_soft: &mut Self::Soft, _counts: &Self::Counts, _now: Duration) {}
+
+    /// Carries out what the ledger has ordered; see `machine::DRIVER`.
+    fn carry_out(host: &Arc<Host<Self>>, order: Self::Answer);
+}
+
+/// What is counted of all coordinators of one kind.
+#[derive(Debug, Default)]
+pub struct Counted<C> {
+    /// Microseconds that it took to read a log.
+    pub loads: Summary,
+    pub decisions: C,
+}
+
+/// What comes with a command and is for the log, not for the ledger.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// For the first batch of a transaction: proof that it is open.
+    pub guard: Option<VerificationGuard>,
+    /// The version of transactions that a marker belongs to.
+    pub transaction_version: i16,
+}

@@ -1,0 +1,386 @@
+//! Writes the markers of transactions that have ended, and tells the coordinator when they are safe.
+//!
+//! ```text
+//!  coordinator: Prepare committed ──order──▶ run ──▶ finish: append to every partition, then one sync each, all at once
+//!       ▲                                                │ some not led here, loading, without enough replicas: again
+//!       └───────────────── MarkersWritten ───────────────┘
+//! ```
+//!
+//! Partitions of the offsets topic are marked by their group coordinators, so that pending offsets take effect together with the
+//! marker. A transactional id has at most one order in work, and only its end completes the transaction: a marker that came later
+//! would end the transaction after the one that it is for.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use batch::{BatchBuilder, EndTransactionMarker};
+use groups::{Answer as GroupAnswer, Command as GroupCommand};
+use machine::Total;
+use parking_lot::Mutex;
+use replicas::cluster::Cluster;
+use replicas::live_config::is_enabled;
+use replicas::partition::{Partition, Partitions, Unacknowledged};
+use replicas::peers::BrokerClient;
+use runtime::Clock;
+use storage::Origin;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use transactions::{Command, Ending, MarkerOrder, MarkersWritten, Producer, TransactionCoordinator};
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Str};
+
+use super::host::{Asked, Host};
+use super::hosted::Terms;
+use super::{GroupCoordinators, remote_markers};
+
+/// The pause before what failed is tried again, doubled up to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// One try waits so long for replicas and disks.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What is written to a partition when a transaction ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Marker {
+    pub producer: Producer,
+    pub committed: bool,
+    pub coordinator_epoch: LeaderEpoch,
+    pub transaction_version: i16,
+}
+
+/// A partition by name.
+pub type Place = (Str, i32);
+
+/// The partition of a transactional id, the epoch of its coordinator, and the id.
+type Name = (i32, LeaderEpoch, Str);
+
+/// An order, who gave it, and in which epoch.
+type Order = (Arc<Host<TransactionCoordinator>>, LeaderEpoch, MarkerOrder);
+
+/// Writes markers for the coordinators of this node.
+#[derive(Debug)]
+pub struct MarkerWriter {
+    partitions: Arc<Partitions>,
+    groups: Arc<GroupCoordinators>,
+    clock: Clock,
+    node: NodeId,
+    cluster: Cluster,
+    brokers: BrokerClient,
+    /// Markers that wait for the object store must not take the connections of the others.
+    diskless_brokers: BrokerClient,
+    /// Notified whenever an order ends.
+    pub finished: Notify,
+    /// What the transactions of all coordinators take in memory, in bytes.
+    remembered: Total,
+    /// As many as there are transactions that have ended and are not complete.
+    orders: mpsc::UnboundedSender<Order>,
+    waiting: Mutex<Option<mpsc::UnboundedReceiver<Order>>>,
+    /// Orders in work, and whether others for the same transactional id were left aside meanwhile.
+    in_work: Mutex<HashMap<Name, bool>>,
+    /// Orders of which some markers could not be written yet.
+    unplaced: AtomicUsize,
+    /// Orders whose transaction could not be completed yet, though all markers are written.
+    unreported: AtomicUsize,
+}
+
+/// Counts something as long as it lives.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl<'a> Counted<'a> {
+    fn up(count: &'a AtomicUsize) -> Counted<'a> {
+        count.fetch_add(1, Ordering::Relaxed);
+        Counted(count)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A marker that is in a log, or on its way there.
+#[must_use]
+pub enum Written {
+    Refused(ErrorCode),
+    Appended(Arc<Partition>, Unacknowledged),
+    Asked(Asked<groups::GroupCoordinator>),
+}
+
+impl MarkerWriter {
+    pub fn new(
+        partitions: Arc<Partitions>,
+        groups: Arc<GroupCoordinators>,
+        clock: Clock,
+        node: NodeId,
+        cluster: Cluster,
+        brokers: impl Fn() -> BrokerClient,
+    ) -> MarkerWriter {
+        let (orders, waiting) = mpsc::unbounded_channel();
+        MarkerWriter {
+            partitions,
+            groups,
+            clock,
+            node,
+            cluster,
+            brokers: brokers(),
+            diskless_brokers: brokers(),
+            finished: Notify::new(),
+            remembered: Total::default(),
+            orders,
+            waiting: Mutex::new(Some(waiting)),
+            in_work: Mutex::default(),
+            unplaced: AtomicUsize::new(0),
+            unreported: AtomicUsize::new(0),
+        }
+    }
+
+    /// What the transactions of all coordinators take in memory, in bytes.
+    pub fn remembered(&self) -> &Total {
+        &self.remembered
+    }
+
+    /// How many transactions have ended and are not complete.
+    pub fn in_work(&self) -> usize {
+        self.in_work.lock().len()
+    }
+
+    /// How many of them wait for a partition that cannot be written.
+    pub fn unplaced(&self) -> usize {
+        self.unplaced.load(Ordering::Relaxed)
+    }
+
+    /// How many of them wait for their coordinator's log alone.
+    pub fn unreported(&self) -> usize {
+        self.unreported.load(Ordering::Relaxed)
+    }
+
+    /// Takes an order, unless one for the same transactional id is in work.
+    pub(super) fn accept(&self, host: &Arc<Host<TransactionCoordinator>>, order: MarkerOrder) {
+        let Some(epoch) = host.epoch() else { return };
+        let name = (host.number(), epoch, order.transactional_id.clone());
+        match self.in_work.lock().entry(name) {
+            Entry::Occupied(mut in_work) => *in_work.get_mut() = true,
+            Entry::Vacant(free) => {
+                free.insert(false);
+                // The receiver ends with the node.
+                let _ = self.orders.send((host.clone(), epoch, order));
+            }
+        }
+    }
+
+    /// Carries out orders until the node stops. What is not done then is ordered again at the next start.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let Some(mut orders) = self.waiting.lock().take() else { return };
+        let work = TaskTracker::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some((host, epoch, order)) = orders.recv() => {
+                    let (writer, stop) = (self.clone(), stop.clone());
+                    tasks::spawn(work.track_future(async move {
+                        tokio::select! {
+                            biased;
+                            () = stop.cancelled() => {}
+                            () = writer.carry_out(&host, epoch, order) => {}
+                        }
+                    }));
+                }
+            }
+        }
+        work.close();
+        work.wait().await;
+    }
+
+    async fn carry_out(&self, host: &Arc<Host<TransactionCoordinator>>, epoch: LeaderEpoch, order: MarkerOrder) {
+        if order.ending == Ending::TimedOut {
+            let (id, producer) = (&order.transactional_id, order.producer.id);
+            tracing::info!(target: "transactions", transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
+        }
+        let name = (host.number(), epoch, order.transactional_id.clone());
+        // A coordinator that pauses shows nothing, and orders again when it goes on.
+        let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
+        if is_marked {
+            self.report(host, &order).await;
+        }
+        self.finished.notify_waiters();
+        let left_aside = self.in_work.lock().remove(&name).unwrap_or(false);
+        // A coordinator that leads on in a newer epoch has not been loaded again, and so has not ordered them again.
+        if left_aside || (!is_marked && host.epoch() != Some(epoch)) {
+            // The coordinator rejects commands while its ISR is too small, and nothing else would order them again.
+            let again = || host.try_tell(Command::OrderMarkers(order.transactional_id.clone()));
+            while again() == Err(ErrorCode::CoordinatorNotAvailable) {
+                tasks::sleep(LONGEST_PAUSE).await;
+            }
+        }
+    }
+
+    /// Marks every partition of the order; false where another coordinator is responsible by now.
+    async fn mark(&self, host: &Host<TransactionCoordinator>, epoch: LeaderEpoch, order: &MarkerOrder) -> bool {
+        let marker = Marker {
+            producer: order.producer,
+            committed: order.committed,
+            coordinator_epoch: epoch,
+            transaction_version: order.transaction_version,
+        };
+        let all = order.partitions.iter();
+        let mut left: Vec<Place> =
+            all.flat_map(|(topic, numbers)| numbers.iter().map(|&number| (topic.clone(), number))).collect();
+        if types::canary::planted("marker-lost") {
+            left.pop();
+        }
+        let mut pause = FIRST_PAUSE;
+        let mut unplaced = None;
+        loop {
+            let published = self.cluster.published_offset();
+            let mut again = Vec::new();
+            for (place, code) in self.write(&marker, left).await {
+                match code {
+                    ErrorCode::None => {}
+                    ErrorCode::UnknownTopicOrPartition if self.is_gone(&place) => {}
+                    // A newer incarnation has written there: nothing of this one can be open.
+                    ErrorCode::InvalidProducerEpoch => {
+                        let id = &order.transactional_id;
+                        tracing::warn!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, "skipping a transaction marker: the partition has a newer producer epoch");
+                    }
+                    ErrorCode::TransactionCoordinatorFenced => return false,
+                    code => {
+                        let id = &order.transactional_id;
+                        tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
+                        again.push(place);
+                    }
+                }
+            }
+            if again.is_empty() {
+                return true;
+            }
+            if host.epoch() != Some(epoch) {
+                return false;
+            }
+            left = again;
+            unplaced.get_or_insert_with(|| Counted::up(&self.unplaced));
+            // New metadata may name a new leader.
+            tasks::timeout(pause, self.cluster.reached(published + 1)).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Writes a marker to each partition at its leader, at all leaders at once.
+    async fn write(&self, marker: &Marker, places: Vec<Place>) -> Vec<(Place, ErrorCode)> {
+        let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
+        let image = Arc::clone(&self.cluster.image());
+        let has_diskless = places.chunk_by(|a, b| a.0 == b.0).any(|it| is_enabled(&image, &it[0].0, "diskless.enable"));
+        let brokers = if has_diskless { &self.diskless_brokers } else { &self.brokers };
+        for place in places {
+            // Without a leader, the local append gives the error.
+            let leader = image.leader_of(&place.0, place.1).filter(|&leader| leader >= 0).unwrap_or(self.node);
+            by_leader.entry(leader).or_default().push(place);
+        }
+        drop(image);
+        let writes = by_leader.into_iter().map(|(leader, places)| async move {
+            let codes = match leader == self.node {
+                true => self.finish(self.begin(marker, &places), tasks::now() + PATIENCE).await,
+                false => remote_markers::write(brokers, leader, marker, &places).await,
+            };
+            places.into_iter().zip(codes)
+        });
+        tasks::join_all(writes.collect()).await.into_iter().flatten().collect()
+    }
+
+    /// Tells the coordinator that the markers are written. What it writes then need not be waited for: should it be lost, or the
+    /// ledger be loaded again, the markers are ordered again.
+    async fn report(&self, host: &Arc<Host<TransactionCoordinator>>, order: &MarkerOrder) {
+        let mut pause = FIRST_PAUSE;
+        let mut unreported = None;
+        loop {
+            let transactional_id = order.transactional_id.clone();
+            let written = MarkersWritten { transactional_id, producer: order.producer };
+            match host.ask(Command::MarkersWritten(written)) {
+                Err(ErrorCode::CoordinatorNotAvailable) => {}
+                _ => return,
+            }
+            unreported.get_or_insert_with(|| Counted::up(&self.unreported));
+            tasks::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Is the partition deleted? One that the cluster has is only not here at the moment.
+    fn is_gone(&self, (topic, number): &Place) -> bool {
+        let image = self.cluster.image();
+        image.topic(topic).is_none_or(|topic| !topic.partitions.contains_key(number))
+    }
+
+    /// Waits until markers are safe; a code for each place.
+    pub async fn finish(&self, written: Vec<Written>, deadline: Instant) -> Vec<ErrorCode> {
+        // All syncs run beside each other; only then each is waited for.
+        for written in &written {
+            if let Written::Appended(partition, records) = written
+                && records.needs_disk
+            {
+                partition.begin_sync_up_to(records.end);
+            }
+        }
+        let mut codes = Vec::with_capacity(written.len());
+        for written in written {
+            codes.push(match written {
+                Written::Refused(code) => code,
+                Written::Appended(partition, records) => partition.acknowledged(records, deadline).await,
+                Written::Asked(asked) => match asked.answer().await {
+                    GroupAnswer::Done(code) => code,
+                    _ => ErrorCode::UnknownServerError,
+                },
+            });
+        }
+        codes
+    }
+
+    /// Writes a marker to partitions that this node leads; [`MarkerWriter::finish`] must follow.
+    pub fn begin(&self, marker: &Marker, places: &[Place]) -> Vec<Written> {
+        let Marker { producer, committed, coordinator_epoch, transaction_version } = *marker;
+        let control = EndTransactionMarker { committed, coordinator_epoch };
+        let batch = BatchBuilder::end_transaction(producer.id, producer.epoch, self.clock.now_ms(), control).build();
+        let Ok(batch) = batch else {
+            return places.iter().map(|_| Written::Refused(ErrorCode::UnknownServerError)).collect();
+        };
+        let origin = Origin::Coordinator { transaction_version };
+        let append = |(topic, number): &Place| {
+            let found = self.partitions.topic(topic).and_then(|topic| topic.partition(*number));
+            let Some(partition) = found else { return Written::Refused(ErrorCode::UnknownTopicOrPartition) };
+            if topic.as_str() == CONSUMER_OFFSETS {
+                return self.end_offsets(*number, marker);
+            }
+            match partition.append_own(None, &batch, origin, None) {
+                Ok(appended) => {
+                    let needs_disk = partition.awaits_disk(true, self.clock.now_ms());
+                    let records =
+                        Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
+                    Written::Appended(partition, records)
+                }
+                // The partition has rejected the transaction's records too, so there is nothing to end.
+                Err(replicas::partition::AppendError::Mirrored(_)) => Written::Refused(ErrorCode::None),
+                Err(error) => Written::Refused(error.code()),
+            }
+        };
+        places.iter().map(append).collect()
+    }
+
+    /// Offsets that are pending in this partition of the offsets topic take effect or vanish.
+    fn end_offsets(&self, number: i32, marker: &Marker) -> Written {
+        let command = GroupCommand::EndTransaction {
+            producer: groups::Producer { id: marker.producer.id, epoch: marker.producer.epoch },
+            coordinator_epoch: marker.coordinator_epoch,
+            committed: marker.committed,
+        };
+        let terms = Terms { guard: None, transaction_version: marker.transaction_version };
+        match self.groups.ask_at(number, command, &terms) {
+            Ok(asked) => Written::Asked(asked),
+            Err(code) => Written::Refused(code),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Coordinators: one ledger for each partition of an internal topic that this node leads. Groups live in `__consumer_offsets`,
+//! transactions in `__transaction_state`, the state of share partitions in `__share_group_state`.
+//!
+//! ```text
+//!  handler ── ask(key, command) ──▶ host of the key's partition: decide ─▶ append ─▶ apply
+//!     ◀──────────── answer ─────────────  when everything appended so far is committed
+//!                                         ... and so are orders to the node: `markers` writes those of transactions
+//! ```
+
+#[cfg(test)]
+mod crash_tests;
+mod group_log;
+mod groups;
+mod host;
+mod hosted;
+mod markers;
+mod options;
+mod persister;
+mod rebalances;
+mod remote_markers;
+mod share_state;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod transactions;
+mod uncommitted;
+
+pub use host::Asked;
+pub(crate) use hosted::Hosted;
+pub use hosted::Terms;
+pub use markers::{Marker, MarkerWriter, Written};
+pub use options::{group_options, share_coordinator_options, transaction_options};
+pub use persister::Persister;
+pub use replicas::coordinator_key::partition_of;
+pub use topics::ClusterTopics;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Usage};
+use ::transactions::{TransactionCoordinator, TransactionState};
+use metadata::ClusterImage;
+use parking_lot::RwLock;
+use replicas::partition::{Partition, Term};
+use runtime::Clock;
+use tokio::sync::Notify;
+use types::ErrorCode;
+use types::Str;
+
+use host::Host;
+use hosted::Counted;
+
+/// All group coordinators of the node.
+pub type GroupCoordinators = Coordinators<GroupCoordinator>;
+/// All transaction coordinators of the node.
+pub type TransactionCoordinators = Coordinators<TransactionCoordinator>;
+/// All share coordinators of the node.
+pub type ShareCoordinators = Coordinators<shares::coordinator::ShareCoordinator>;
+
+/// All coordinators of one kind.
+#[derive(Debug)]
+pub struct Coordinators<L: Hosted> {
+    hosts: RwLock<BTreeMap<i32, Arc<Host<L>>>>,
+    options: RwLock<L::Options>,
+    world: L::World,
+    clock: Clock,
+    /// How long a response waits for its records to be replicated.
+    commit_timeout: Duration,
+    /// A deadline may have come nearer.
+    sooner: Arc<Notify>,
+    counted: Arc<Counted<L::Counts>>,
+}
+
+impl<L: Hosted> Coordinators<L> {
+    pub fn new(options: L::Options, world: L::World, clock: Clock, commit_timeout: Duration) -> Coordinators<L> {
+        let (hosts, options) = (RwLock::default(), RwLock::new(options));
+        Coordinators { hosts, options, world, clock, commit_timeout, sooner: Arc::default(), counted: Arc::default() }
+    }
+
+    /// This node leads a partition of the topic: its ledger is read from the log. Until that is done it is "loading"; an empty
+    /// log is done at once.
+    pub fn lead(&self, partition: Arc<Partition>, term: Term) {
+        let number = partition.number();
+        let options = self.options.read().clone();
+        let (world, clock, sooner) = (self.world.clone(), self.clock.clone(), self.sooner.clone());
+        let counted = self.counted.clone();
+        let host = Arc::new(Host::new(partition, term, options, world, clock, self.commit_timeout, sooner, counted));
+        self.hosts.write().insert(number, host.clone());
+        if host.is_trivial() {
+            host.load();
+        } else {
+            tasks::spawn_blocking(move || host.load());
+        }
+    }
+
+    /// This node leads the partition no more: whoever waits is sent elsewhere.
+    pub fn resign(&self, number: i32) {
+        if let Some(host) = self.hosts.write().remove(&number) {
+            host.resign();
+        }
+    }
+
+    /// Settings have changed.
+    pub fn set_options(&self, options: L::Options) {
+        *self.options.write() = options.clone();
+        self.hosts.read().values().for_each(|host| host.set_options(&options));
+    }
+
+    /// Asks the coordinator of a key. `partitions` is how many the topic has.
+    pub fn ask(&self, key: &str, partitions: Option<usize>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
+        let partitions = partitions.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        self.ask_at(partition_of(key, partitions), command, &Terms::default())
+    }
+
+    /// Asks the coordinator of a partition, with terms for its log.
+    pub fn ask_at(&self, number: i32, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
+        let host = self.hosts.read().get(&number).cloned().ok_or(ErrorCode::NotCoordinator)?;
+        host.check_backlog()?;
+        host.ask_with(command, terms)
+    }
+
+    /// Asks every coordinator of the node; says also whether some are still loading.
+    pub async fn ask_all(&self, command: L::Command) -> (Vec<L::Answer>, bool) {
+        let hosts = self.all();
+        let mut answers = Vec::new();
+        let mut loading = false;
+        for asked in hosts.iter().map(|host| host.ask(command.clone())).collect::<Vec<_>>() {
+            match asked {
+                Ok(pending) => answers.push(pending.answer().await),
+                Err(ErrorCode::CoordinatorLoadInProgress) => loading = true,
+                // One that is gone has nothing to say, and does not keep the others from speaking.
+                Err(_) => {}
+            }
+        }
+        (answers, loading)
+    }
+
+    /// Reads from the coordinator of a key, if it is on this node and loaded. `partitions` is how many the topic has.
+    pub fn look_at<T>(&self, key: &str, partitions: usize, look: impl FnOnce(&L, &L::Soft) -> Option<T>) -> Option<T> {
+        let host = self.hosts.read().get(&partition_of(key, partitions)).cloned()?;
+        host.look(look)
+    }
+
+    fn all(&self) -> Vec<Arc<Host<L>>> {
+        self.hosts.read().values().cloned().collect()
+    }
+
+    /// What is counted of them since the node started.
+    pub fn counted(&self) -> &Counted<L::Counts> {
+        &self.counted
+    }
+
+    /// How many of them are in each phase, in Kafka's words.
+    pub fn phases(&self) -> [(&'static str, usize); 3] {
+        let phases: Vec<&str> = self.all().iter().map(|host| host.phase()).collect();
+        ["loading", "active", "failed"].map(|phase| (phase, phases.iter().filter(|other| **other == phase).count()))
+    }
+
+    /// Lets time pass for all ledgers, as long as the node runs.
+    pub async fn keep_time(&self) {
+        /// Without any deadline: nothing changes before somebody asks something.
+        const FAR: Duration = Duration::from_secs(3_600);
+        loop {
+            let sooner = self.sooner.notified();
+            let hosts = self.all();
+            let now = self.clock.monotonic();
+            let next = hosts.iter().filter_map(|host| host.expire(now)).min();
+            let wait = next.map_or(FAR, |next| next.saturating_sub(self.clock.monotonic()));
+            tokio::select! {
+                biased;
+                () = sooner => {}
+                () = tasks::sleep(wait.max(Duration::from_millis(1))) => {}
+            }
+        }
+    }
+}
+
+impl GroupCoordinators {
+    /// Topics are gone: so are the offsets committed for them, as soon as the groups are loaded.
+    pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
+        self.hosts.read().values().for_each(|host| host.tell(Command::TopicsDeleted(topics.to_vec())));
+    }
+
+    /// Groups see this image from now on.
+    pub fn show(&self, image: Arc<ClusterImage>) {
+        self.world.show(image);
+    }
+
+    /// Topics were made, have grown, or are gone: groups that read them are assigned anew.
+    pub fn topics_changed(&self, topics: &[Str]) {
+        self.hosts.read().values().for_each(|host| host.tell(Command::TopicsChanged(topics.to_vec())));
+    }
+
+    /// The committed offsets in one partition of the topic, if its coordinator is on this node and loaded.
+    pub fn offset_records(&self, number: i32) -> Option<Vec<::groups::GroupRecord>> {
+        let host = self.hosts.read().get(&number).cloned()?;
+        host.look(|ledger, _| Some(ledger.offset_records()))
+    }
+
+    /// Counts the groups of all coordinators.
+    pub fn census(&self) -> Census {
+        let mut all = Census::default();
+        self.all().iter().for_each(|host| all += host.look(GroupCoordinator::census));
+        all
+    }
+
+    /// Whether a coordinator is still reading its partition.
+    pub fn is_loading(&self) -> bool {
+        self.all().iter().any(|host| host.phase() == "loading")
+    }
+
+    /// Visits the ids of all groups, in no particular order.
+    pub fn for_each_group_id(&self, visit: &mut dyn FnMut(&Str)) {
+        self.all().iter().for_each(|host| host.look(|ledger, _| ledger.group_ids().for_each(&mut *visit)));
+    }
+
+    /// The same for the groups that read a topic.
+    pub fn for_each_reader(&self, topic: &Str, visit: &mut dyn FnMut(&Str)) {
+        for host in self.all() {
+            host.look(|ledger, soft| {
+                ledger.group_ids().filter(|id| ledger.reads_topic(soft, id, topic)).for_each(&mut *visit);
+            });
+        }
+    }
+
+    /// What the groups of all of them take.
+    pub fn usage(&self) -> &Usage {
+        self.world.usage()
+    }
+}
+
+impl TransactionCoordinators {
+    /// How many transactional ids are in each state, in the order of the states.
+    pub fn count_by_state(&self) -> [usize; TransactionState::ALL.len()] {
+        let mut all = [0; TransactionState::ALL.len()];
+        for host in self.all() {
+            let counts = host.look(|ledger, _| ledger.count_by_state());
+            all.iter_mut().zip(counts).for_each(|(count, more)| *count += more);
+        }
+        all
+    }
+}
+
+#[cfg(any(test, feature = "simulation"))]
+impl<L: Hosted + PartialEq> Coordinators<L> {
+    /// Does every coordinator know what its log says, and nothing else?
+    pub fn are_as_logged(&self) -> bool {
+        self.hosts.read().values().all(|host| host.is_as_logged())
+    }
+}

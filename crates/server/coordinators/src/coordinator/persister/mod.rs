@@ -1,0 +1,207 @@
+//! `Persister`: the client of the share coordinators, for partition leaders and group coordinators.
+//!
+//! It calls a coordinator on this broker directly, and sends a request to any other. It retries with a backoff, and at
+//! once when the coordinator moves.
+
+mod remote;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use groups::{GroupCoordinator, ShareCommand, StateChange, StateFailures, StateOrder};
+use metadata::ClusterImage;
+use replicas::cluster::Cluster;
+use replicas::peers::BrokerClient;
+use shares::coordinator::{Answer, Command, Operation, OrderId, PartitionView, ShareKey, ShareState};
+use tasks::Group;
+use tokio::time::Instant;
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
+
+use super::host::Host;
+use super::{ShareCoordinators, Terms, partition_of};
+
+/// After this time an operation fails with COORDINATOR_NOT_AVAILABLE. It may have been applied.
+const TIMEOUT: Duration = Duration::from_secs(15);
+const FIRST_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The operations of one list that run at once. The other connections stay free for acknowledgements.
+const MAX_CONCURRENT: usize = 32;
+
+type StateResult = Result<ShareState, ErrorCode>;
+
+/// Reads and writes share state, wherever its coordinator is.
+#[derive(Debug)]
+pub struct Persister {
+    /// The coordinators on this broker.
+    pub coordinators: Arc<ShareCoordinators>,
+    node: NodeId,
+    cluster: Cluster,
+    brokers: BrokerClient,
+    background: Group,
+}
+
+impl Persister {
+    /// The group coordinators that share the `ClusterTopics` of `coordinators` send their orders to the result.
+    pub fn new(
+        coordinators: ShareCoordinators,
+        node: NodeId,
+        cluster: Cluster,
+        brokers: BrokerClient,
+        background: Group,
+    ) -> Arc<Persister> {
+        let persister =
+            Arc::new(Persister { coordinators: Arc::new(coordinators), node, cluster, brokers, background });
+        persister.coordinators.world.persister.get_or_init(|| Arc::downgrade(&persister));
+        persister
+    }
+
+    /// Reads the state, and fences the leaders before this epoch.
+    pub async fn read(&self, key: &ShareKey, leader_epoch: LeaderEpoch) -> StateResult {
+        self.call_until(key, &Operation::Read(leader_epoch), None, tasks::now() + TIMEOUT, &|| true).await
+    }
+
+    /// Merges a change into the state.
+    pub async fn write(&self, key: &ShareKey, change: ShareState) -> Result<(), ErrorCode> {
+        self.call_until(key, &Operation::Write(change), None, tasks::now() + TIMEOUT, &|| true).await.map(drop)
+    }
+
+    /// Replaces the state with a start offset. Unlike a write, this can move it back.
+    pub async fn reset(&self, key: &ShareKey, state_epoch: i32, start_offset: Offset) -> Result<(), ErrorCode> {
+        let operation = Operation::Initialize { state_epoch, start_offset };
+        self.call_until(key, &operation, None, tasks::now() + TIMEOUT, &|| true).await.map(drop)
+    }
+
+    /// Reads the state without its batches, and fences no leader.
+    pub async fn summary(&self, key: &ShareKey) -> StateResult {
+        self.call_until(key, &Operation::Summary, None, tasks::now() + TIMEOUT, &|| true).await
+    }
+
+    /// Reads states without their batches, in the order of the keys.
+    pub async fn summaries(&self, keys: Vec<ShareKey>) -> Vec<StateResult> {
+        let operations: Vec<_> = keys.into_iter().map(|key| (key, Operation::Summary)).collect();
+        self.call_all(&operations, None, &|| true).await
+    }
+
+    /// Runs an operation that another broker has sent.
+    pub async fn serve(&self, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
+        let place = coordinator_of(&self.cluster.image(), &key.to_string());
+        self.ask_here(place.ok_or(ErrorCode::CoordinatorNotAvailable)?.0, key, operation, order).await
+    }
+
+    /// Carries out a group's order in the background, and reports the result to the group.
+    pub(super) fn accept(self: &Arc<Self>, host: Arc<Host<GroupCoordinator>>, order: Arc<StateOrder>) {
+        let persister = self.clone();
+        self.background.spawn(async move {
+            let epoch = host.partition().as_leader(|leader| leader.epoch()).unwrap_or(NO_EPOCH);
+            let id = Some(OrderId(epoch, host.partition().high_watermark()));
+            let is_wanted = || host.look(|_, soft| soft.awaits(&order));
+            let results = persister.call_all(&operations_of(&order), id, &is_wanted).await;
+            let failures: StateFailures =
+                order.changes.keys().zip(results).filter_map(|(partition, result)| Some((*partition, result.err()?))).collect();
+            if let Some(code) = failures.values().next().filter(|_| is_wanted()) {
+                static LINE: observe::Seldom = observe::Seldom::new();
+                LINE.say(persister.coordinators.clock.monotonic(), |left_out| {
+                    let group = observe::escape::shortened(&order.group_id);
+                    tracing::warn!(group, %code, left_out, "cannot change a share group's state; check that __share_group_state \
+                        exists and has enough replicas in sync, and that vltava.offset.memory.bytes is not reached");
+                });
+            }
+            host.tell(groups::Command::Share(order.group_id.clone(), ShareCommand::OrderDone(order, failures)));
+        });
+    }
+
+    /// All operations share one timeout for retries. After it, each gets one attempt.
+    async fn call_all(
+        &self,
+        operations: &[(ShareKey, Operation)],
+        order: Option<OrderId>,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> Vec<StateResult> {
+        let (mut results, deadline) = (Vec::with_capacity(operations.len()), tasks::now() + TIMEOUT);
+        for some in operations.chunks(MAX_CONCURRENT) {
+            let calls: Vec<_> =
+                some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();
+            results.extend(tasks::join_all(calls).await);
+        }
+        results
+    }
+
+    async fn call_until(
+        &self,
+        key: &ShareKey,
+        operation: &Operation,
+        order: Option<OrderId>,
+        deadline: Instant,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> StateResult {
+        if matches!(operation, Operation::Summary | Operation::Delete)
+            && self.cluster.image().topic(SHARE_GROUP_STATE).is_none()
+        {
+            return Ok(ShareState::default());
+        }
+        let (name, mut backoff) = (key.to_string(), FIRST_BACKOFF);
+        while is_wanted() {
+            let place = coordinator_of(&self.cluster.image(), &name);
+            let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != place);
+            let result = match place {
+                Some((number, leader)) if leader == self.node => {
+                    self.ask_here(number, key.clone(), operation.clone(), order).await
+                }
+                Some((_, leader)) => tokio::select! {
+                    biased;
+                    result = remote::ask(&self.brokers, leader, key, operation, order) => result,
+                    () = moved() => Err(ErrorCode::NotCoordinator),
+                    () = tasks::sleep(TIMEOUT) => Err(ErrorCode::RequestTimedOut),
+                },
+                None => Err(ErrorCode::CoordinatorNotAvailable),
+            };
+            match result {
+                Err(code) if self.is_retriable(key, code) && tasks::now() >= deadline => break,
+                Err(code) if self.is_retriable(key, code) => {}
+                result => return result,
+            }
+            let has_moved = tasks::timeout(backoff, moved()).await.is_some();
+            backoff = if has_moved { FIRST_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
+        }
+        Err(ErrorCode::CoordinatorNotAvailable)
+    }
+
+    fn is_retriable(&self, key: &ShareKey, code: ErrorCode) -> bool {
+        match code {
+            ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => false,
+            // The coordinator's metadata can be behind this broker's.
+            ErrorCode::UnknownTopicOrPartition => self.coordinators.world.has_partition(key.topic_id, key.partition),
+            _ => code.is_retriable(),
+        }
+    }
+
+    async fn ask_here(&self, number: i32, key: ShareKey, operation: Operation, order: Option<OrderId>) -> StateResult {
+        let command = match order {
+            Some(id) => Command::Ordered(key, operation, id),
+            None => Command::State(key, operation),
+        };
+        match self.coordinators.ask_at(number, command, &Terms::default())?.answer().await {
+            Answer::State(result) => result,
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+}
+
+/// The key's partition of `__share_group_state`, and its leader.
+fn coordinator_of(image: &ClusterImage, key: &str) -> Option<(i32, NodeId)> {
+    let number = partition_of(key, image.topic(SHARE_GROUP_STATE)?.partitions.len());
+    Some((number, image.leader_of(SHARE_GROUP_STATE, number)?))
+}
+
+fn operations_of(order: &StateOrder) -> Vec<(ShareKey, Operation)> {
+    let operations = order.changes.iter().map(|(&(topic_id, partition), change)| {
+        let operation = match *change {
+            StateChange::Initialize(start_offset) => {
+                Operation::Initialize { state_epoch: order.state_epoch, start_offset }
+            }
+            StateChange::Delete => Operation::Delete,
+        };
+        (ShareKey { group: order.group_id.clone(), topic_id, partition }, operation)
+    });
+    operations.collect()
+}

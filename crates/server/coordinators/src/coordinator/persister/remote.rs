@@ -1,0 +1,74 @@
+//! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
+
+use replicas::peers::BrokerClient;
+use shares::coordinator::{LogEpoch, Operation, OrderId, ShareKey, ShareState};
+use shares::{decode_batches, encode_batches};
+use types::{ErrorCode, NodeId};
+use wire::{
+    delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
+    read_share_group_state_request as read, read_share_group_state_summary_request as summary,
+    write_share_group_state_request as write,
+};
+
+pub(super) async fn ask(
+    brokers: &BrokerClient,
+    leader: NodeId,
+    key: &ShareKey,
+    operation: &Operation,
+    order: Option<OrderId>,
+) -> Result<ShareState, ErrorCode> {
+    /// Sends a request for the one partition, and evaluates to that partition of a successful response.
+    macro_rules! send {
+        ($module:ident::$request:ident $(, $field:ident: $value:expr)*) => {{
+            #[allow(clippy::needless_update, reason = "some requests set every field")]
+            let partitions = vec![$module::Partition { partition: key.partition, $($field: $value,)* ..Default::default() }];
+            let topics = vec![$module::Topic { topic_id: key.topic_id, partitions, ..Default::default() }];
+            let request = $module::$request { group_id: key.group.clone(), topics, ..Default::default() };
+            let mut response = Box::pin(brokers.ask(leader, &request)).await.map_err(|_| ErrorCode::NetworkException)?;
+            match response.results.pop().and_then(|mut topic| topic.partitions.pop()) {
+                Some(result) if result.error_code == 0 => result,
+                Some(result) => return Err(ErrorCode::from_code(result.error_code)),
+                None => return Err(ErrorCode::UnknownServerError),
+            }
+        }};
+    }
+    let mut state = ShareState::default();
+    let tags = order.map(OrderId::to_tags).unwrap_or_default();
+    match operation {
+        Operation::Initialize { state_epoch, start_offset } => {
+            send!(
+                initialize::InitializeShareGroupStateRequest,
+                state_epoch: *state_epoch,
+                start_offset: *start_offset,
+                unknown_tags: tags
+            );
+        }
+        Operation::Read(leader_epoch) => {
+            let it = send!(read::ReadShareGroupStateRequest, leader_epoch: *leader_epoch);
+            (state.state_epoch, state.leader_epoch, state.start_offset) =
+                (it.state_epoch, *leader_epoch, it.start_offset);
+            state.log_epoch = LogEpoch::from_tags(&it.unknown_tags);
+            state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
+        }
+        Operation::Write(change) => {
+            send!(
+                write::WriteShareGroupStateRequest,
+                state_epoch: change.state_epoch,
+                leader_epoch: change.leader_epoch,
+                start_offset: change.start_offset,
+                delivery_complete_count: change.complete_count,
+                unknown_tags: LogEpoch::append(change.log_epoch, Default::default()),
+                state_batches: encode_batches!(change.batches, write)
+            );
+        }
+        Operation::Delete => {
+            send!(delete::DeleteShareGroupStateRequest, unknown_tags: tags);
+        }
+        Operation::Summary => {
+            let it = send!(summary::ReadShareGroupStateSummaryRequest);
+            (state.state_epoch, state.leader_epoch) = (it.state_epoch, it.leader_epoch);
+            (state.start_offset, state.complete_count) = (it.start_offset, it.delivery_complete_count);
+        }
+    }
+    Ok(state)
+}

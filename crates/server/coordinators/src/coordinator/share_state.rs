@@ -1,0 +1,112 @@
+//! The share coordinator in a host: its ledger, and its records in the batches of `__share_group_state`.
+
+use std::sync::Arc;
+
+use batch::{BatchBuilder, BatchError, Records};
+use bytes::Bytes;
+use groups::DeletedTopic;
+use machine::{Now, Ticket};
+use observe::Counter;
+use shares::coordinator::{Answer, Command, CoordinatorOptions, Operation, ShareCoordinator, ShareStateRecord, Soft};
+use storage::Origin;
+use types::{ErrorCode, Offset};
+
+use super::host::Host;
+use super::hosted::{Hosted, Terms};
+use super::{ClusterTopics, ShareCoordinators};
+
+impl Hosted for ShareCoordinator {
+    type Options = CoordinatorOptions;
+    type World = Arc<ClusterTopics>;
+    /// The records that requests have written.
+    type Counts = Counter;
+
+    const HOLDS: &'static str = "share partitions";
+    const REPLAY_TAIL: Offset = 4_096;
+
+    fn start_batch(&mut self, base_offset: Offset) {
+        ShareCoordinator::start_batch(self, base_offset);
+    }
+
+    fn is_complete_from(&self, offset: Offset) -> bool {
+        ShareCoordinator::is_complete_from(self, offset)
+    }
+
+    fn takes_below_min_isr(command: &Command) -> bool {
+        matches!(command, Command::State(_, Operation::Summary))
+    }
+
+    fn gone() -> Answer {
+        Answer::State(Err(ErrorCode::NotCoordinator))
+    }
+
+    fn resume(&self, options: CoordinatorOptions, world: &Arc<ClusterTopics>, now: Now) -> Soft {
+        ShareCoordinator::resume(self, options, world.clone(), world.usage().offset_total(), now)
+    }
+
+    fn abandon(_: &mut Soft, _: ErrorCode) -> Vec<(Ticket, Answer)> {
+        Vec::new()
+    }
+
+    fn unfinished(_: &mut Soft) -> Option<Command> {
+        None
+    }
+
+    fn set_options(soft: &mut Soft, options: CoordinatorOptions) {
+        soft.options = options;
+    }
+
+    fn encode(records: &[ShareStateRecord], _: &Terms, now_ms: i64) -> Result<(Bytes, Origin), String> {
+        let mut builder = BatchBuilder::new(0);
+        for record in records {
+            let (key, value) = record.to_bytes().map_err(|error| error.to_string())?;
+            builder.append(now_ms, Some(&key), value.as_deref(), &[]);
+        }
+        Ok((builder.build().map_err(|error| error.to_string())?, Origin::Coordinator { transaction_version: 0 }))
+    }
+
+    fn decode(batch: &Bytes) -> Result<Vec<ShareStateRecord>, BatchError> {
+        let mut decoded = Vec::new();
+        for record in Records::new(batch)? {
+            let record = record?;
+            let offset = record.offset;
+            match ShareStateRecord::from_bytes(record.key.unwrap_or_default(), record.value) {
+                Ok(read) => decoded.push(read),
+                Err(error) => tracing::warn!(offset, %error, "skipped an unreadable record in __share_group_state"),
+            }
+        }
+        Ok(decoded)
+    }
+
+    fn leaves_soft_alone(records: &[ShareStateRecord]) -> bool {
+        records.iter().all(ShareStateRecord::is_update)
+    }
+
+    fn count(&self, soft: &mut Soft, writes: &Counter) {
+        self.count_memory(soft);
+        writes.add(soft.take_writes());
+    }
+
+    fn carry_out(host: &Arc<Host<ShareCoordinator>>, order: Answer) {
+        let (Answer::Prune(offset), partition) = (order, host.partition().clone()) else { return };
+        if offset <= partition.log_start() {
+            return;
+        }
+        tasks::spawn_blocking(move || {
+            let synced = partition.log().sync().map_err(|error| error.code());
+            match synced.and_then(|_| partition.delete_records(offset)) {
+                Ok(_) | Err(ErrorCode::NotLeaderOrFollower) => {}
+                Err(code) => tracing::warn!(%partition, %code, "cannot prune; the topic needs cleanup.policy=delete"),
+            }
+        });
+    }
+}
+
+impl ShareCoordinators {
+    /// Removes the state of deleted topics.
+    pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
+        for host in self.all() {
+            host.tell(Command::TopicsDeleted(topics.iter().map(|topic| topic.topic_id).collect()));
+        }
+    }
+}

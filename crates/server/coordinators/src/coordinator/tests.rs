@@ -1,0 +1,322 @@
+//! Coordinators over partitions in memory, without a node around them.
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use batch::ProduceRules;
+use config::Settings;
+use groups::{DeletedTopic, GroupOptions};
+use replicas::cluster::Cluster;
+use replicas::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
+use replicas::peers::{BrokerClient, Peers, Tcp};
+use replication::LeaderView;
+use runtime::{Clock, Disk, SimulatedDisk};
+use storage::{Log, LogDirectory, LogOptions};
+use tokio::time::{Duration, sleep};
+use tokio_util::sync::CancellationToken;
+use transactions::{
+    AddPartitions, Answer, Command, EndTransaction, Ending, InitProducerId, MarkerOrder, Partitions as Included,
+    Producer, TransactionOptions, TransactionState,
+};
+use types::{CONSUMER_OFFSETS, ErrorCode, Str, TRANSACTION_STATE, TopicPartition, Uuid};
+
+use super::crash_tests::commit;
+use super::host::MAX_HELD_BACK;
+use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
+
+/// Longer than anybody pauses between two attempts.
+const PAUSES: Duration = Duration::from_secs(5);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct World {
+    directory: LogDirectory,
+    partitions: Arc<Partitions>,
+    groups: Arc<GroupCoordinators>,
+    transactions: TransactionCoordinators,
+    markers: Arc<MarkerWriter>,
+}
+
+impl World {
+    fn on(disk: &Disk) -> World {
+        let (path, clock) = (Path::new("/d"), Clock::manual(0));
+        LogDirectory::format(disk, path, "c", 1).unwrap();
+        let directory = LogDirectory::open(disk, path, "c", 1, clock.clone()).unwrap();
+        let partitions = Arc::new(Partitions::default());
+        let topics = Arc::new(ClusterTopics::new());
+        let groups = GroupCoordinators::new(GroupOptions::default(), topics, clock.clone(), COMMIT_TIMEOUT);
+        let groups = Arc::new(groups);
+        let markers = marker_writer(&partitions, &groups, &clock);
+        let options = TransactionOptions::default();
+        let transactions = TransactionCoordinators::new(options, markers.clone(), clock, COMMIT_TIMEOUT);
+        tokio::spawn(markers.clone().run(CancellationToken::new()));
+        World { directory, partitions, groups, transactions, markers }
+    }
+
+    /// The first partition of a topic, which nobody leads yet.
+    fn partition(&self, topic: &str) -> Arc<Partition> {
+        let id = Uuid::from_random(runtime::random_bytes());
+        let log = self.directory.create_log(TopicPartition::new(topic, 0), id, Arc::default());
+        let partition = replica(log, id, &Clock::manual(0), Durability::Kafka);
+        self.partitions.enter(&Str::from(topic), id, vec![partition.clone()]);
+        partition
+    }
+
+    async fn ask(&self, command: Command) -> Answer {
+        self.transactions.ask_at(0, command, &Terms::default()).expect("there is a coordinator").answer().await
+    }
+
+    /// A producer takes a transactional id that nobody has had.
+    async fn begin(&self, id: &Str, producer_id: i64) -> Answer {
+        let asked = InitProducerId {
+            transactional_id: id.clone(),
+            timeout_ms: 60_000,
+            expected: None,
+            fresh_producer_id: Some(producer_id),
+        };
+        self.ask(Command::InitProducerId(asked)).await
+    }
+
+    async fn state(&self, id: &Str) -> TransactionState {
+        match self.ask(Command::Describe(id.clone())).await {
+            Answer::Described(Ok(transaction)) => transaction.state,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// The only replica of a partition.
+pub(super) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
+    let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
+    let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
+    let context = PartitionContext {
+        clock: clock.clone(),
+        durability,
+        sync_turns: SyncTurns::new(1),
+        isr_changes,
+        activity: Arc::default(),
+    };
+    Arc::new(Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context)))
+}
+
+/// A marker writer that knows no other broker, and so opens no connection.
+pub(super) fn marker_writer(
+    partitions: &Arc<Partitions>,
+    groups: &Arc<GroupCoordinators>,
+    clock: &Clock,
+) -> Arc<MarkerWriter> {
+    static SETTINGS: LazyLock<Arc<Settings>> =
+        LazyLock::new(|| Arc::new(Settings::from_properties(&Settings::zero_configuration_properties()).unwrap().0));
+    let cluster = Cluster::new(Vec::new());
+    let brokers = || BrokerClient::new(Peers::new(1, Arc::new(Tcp::new(SETTINGS.clone()))), cluster.clone(), &SETTINGS);
+    Arc::new(MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), 1, cluster.clone(), brokers))
+}
+
+fn view(epoch: i32) -> LeaderView {
+    LeaderView { node: 1, epoch, replicas: vec![1], in_sync: vec![1], partition_epoch: epoch, is_recovering: false }
+}
+
+/// Starts a term.
+pub(super) fn lead(partition: &Arc<Partition>, epoch: i32) -> Term {
+    partition.become_leader(view(epoch)).expect("the replica was a follower")
+}
+
+/// Commits a transaction whose partition has no leader. Returns the coordinator's partition, that one, and the id.
+async fn commit_without_markers(world: &World) -> (Arc<Partition>, Arc<Partition>, Str) {
+    let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
+    world.transactions.lead(state.clone(), lead(&state, 1));
+    let (id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
+    assert_eq!(world.begin(&id, producer.id).await, Answer::Producer(Ok(producer)));
+    let partitions = Included::from([(Str::from("t"), [0].into())]);
+    let added = AddPartitions { transactional_id: id.clone(), producer, client_version: 2, partitions };
+    assert_eq!(world.ask(Command::AddPartitions(added)).await, Answer::Done(ErrorCode::None));
+    let ended = EndTransaction {
+        transactional_id: id.clone(),
+        producer,
+        committed: true,
+        client_version: 2,
+        fresh_producer_id: None,
+    };
+    assert!(matches!(world.ask(Command::End(ended)).await, Answer::Producer(Ok(_))));
+    sleep(PAUSES).await;
+    assert_eq!((world.state(&id).await, world.markers.unplaced()), (TransactionState::PrepareCommit, 1));
+    (state, written, id)
+}
+
+#[tokio::test(start_paused = true)]
+async fn markers_are_not_forgotten_where_the_new_epoch_starts_below_the_minimum_isr() {
+    let world = World::on(&Disk::memory());
+    let (state, written, id) = commit_without_markers(&world).await;
+    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
+    sleep(PAUSES).await;
+    state.become_leader(LeaderView { partition_epoch: 3, ..view(2) });
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!((world.state(&id).await, written.log_end()), (TransactionState::CompleteCommit, 1));
+}
+
+/// The publisher changes the role of the partition first, and unloads the coordinator a moment later.
+#[tokio::test(start_paused = true)]
+async fn deposed_coordinator_writes_no_marker_in_the_epoch_of_its_successor() {
+    let world = World::on(&Disk::memory());
+    let (state, written, transactional_id) = commit_without_markers(&world).await;
+    state.become_follower(2, 2);
+    let host = &world.transactions.all()[0];
+    let order = MarkerOrder {
+        transactional_id,
+        producer: Producer { id: 7, epoch: 1 },
+        committed: true,
+        partitions: Included::from([(Str::from("t"), [0].into())]),
+        transaction_version: 2,
+        ending: Ending::Resumed,
+    };
+    world.markers.accept(host, order);
+    sleep(PAUSES).await;
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!(written.log_end(), 0, "X5: a deposed coordinator wrote a marker");
+    assert_eq!(host.epoch(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch() {
+    let world = World::on(&Disk::memory());
+    let (state, written, id) = commit_without_markers(&world).await;
+    state.become_leader(view(2));
+    sleep(PAUSES).await;
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!((world.state(&id).await, world.markers.in_work()), (TransactionState::CompleteCommit, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_goes_on_after_a_full_disk_without_reading_its_log_again() {
+    let simulated = SimulatedDisk::new(1);
+    let world = World::on(&simulated.disk());
+    let partition = world.partition(TRANSACTION_STATE);
+    world.transactions.lead(partition.clone(), lead(&partition, 1));
+    let (before, after) = (Str::from("before"), Str::from("after"));
+    assert_eq!(world.begin(&before, 7).await, Answer::Producer(Ok(Producer { id: 7, epoch: 0 })));
+    simulated.set_full(true);
+    for _ in 0..3 {
+        assert!(matches!(world.begin(&after, 8).await, Answer::Producer(Err(_))), "there is no room for it");
+        sleep(PAUSES).await;
+    }
+    simulated.set_full(false);
+    assert_eq!(world.begin(&after, 8).await, Answer::Producer(Ok(Producer { id: 8, epoch: 0 })));
+    assert_eq!(world.state(&before).await, TransactionState::Empty);
+    assert_eq!(world.transactions.counted().loads.count(), 1);
+}
+
+/// `log.flush.interval.messages` counts for the cluster's own topics, too, in every mode.
+#[tokio::test(start_paused = true)]
+async fn a_commit_waits_for_the_sync_that_the_offsets_topic_asks_for() {
+    for flush_messages in [i64::MAX, 1] {
+        let world = World::on(&Disk::memory());
+        let partition = world.partition(CONSUMER_OFFSETS);
+        partition.log().update_options(Arc::new(LogOptions { flush_messages, ..LogOptions::default() }));
+        world.groups.lead(partition.clone(), lead(&partition, 1));
+        for offset in 1..4 {
+            let asked = world.groups.ask_at(0, commit("g", 0, offset, None), &Terms::default());
+            asked.expect("there is a coordinator").answer().await;
+            let (synced, end) = (partition.log().synced_offset(), partition.log_end());
+            assert_eq!(synced, if flush_messages == 1 { end } else { 0 }, "{flush_messages}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_go_with_their_topic_though_the_disk_was_full() {
+    let simulated = SimulatedDisk::new(1);
+    let world = World::on(&simulated.disk());
+    let partition = world.partition(CONSUMER_OFFSETS);
+    world.groups.lead(partition.clone(), lead(&partition, 1));
+    let asked = world.groups.ask_at(0, commit("g", 0, 7, None), &Terms::default());
+    asked.expect("there is a coordinator").answer().await;
+    let committed =
+        || world.groups.all()[0].look(|ledger, _| Some(ledger.offset("g", "t", 0).map(|committed| committed.offset)));
+    assert_eq!(committed(), Some(Some(7)));
+    simulated.set_full(true);
+    world.groups.topics_deleted(&[DeletedTopic { name: Str::from("t"), topic_id: Uuid::from_bytes([7; 16]) }]);
+    sleep(PAUSES).await;
+    simulated.set_full(false);
+    sleep(3 * PAUSES).await;
+    assert_eq!(committed(), Some(None));
+}
+
+/// Adds a follower to the ISR that never fetches.
+fn stall_follower(partition: &Arc<Partition>) {
+    partition.become_leader(LeaderView { replicas: vec![1, 2], in_sync: vec![1, 2], partition_epoch: 2, ..view(1) });
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_follower_delays_only_responses_that_depend_on_uncommitted_records() {
+    let world = World::on(&Disk::memory());
+    let partition = world.partition(CONSUMER_OFFSETS);
+    world.groups.lead(partition.clone(), lead(&partition, 1));
+    let is_prompt = async |command| {
+        let asked = world.groups.ask_at(0, command, &Terms::default()).unwrap();
+        tokio::time::timeout(COMMIT_TIMEOUT / 10, asked.answer()).await.is_ok()
+    };
+    let fetch = |group: &str| {
+        let group = groups::FetchGroup { group_id: group.into(), member_id: None, member_epoch: -1, topics: None };
+        groups::Command::FetchOffsets(groups::FetchOffsets { groups: vec![group], require_stable: false })
+    };
+    let heartbeat = groups::Heartbeat {
+        group_id: "busy".into(),
+        generation: 1,
+        member_id: "m".into(),
+        instance_id: None,
+        may_hold: false,
+        precedes_transaction_end: false,
+    };
+    assert!(is_prompt(commit("busy", 0, 1, None)).await && is_prompt(commit("idle", 0, 1, None)).await);
+    stall_follower(&partition);
+    assert!(!is_prompt(commit("busy", 0, 2, None)).await);
+    assert!(!is_prompt(fetch("busy")).await, "an uncommitted offset was returned");
+    assert!(is_prompt(fetch("idle")).await);
+    assert!(is_prompt(groups::Command::Heartbeat(heartbeat)).await);
+
+    // The held responses have a limit and a deadline.
+    let taken = (0..).take_while(|_| world.groups.ask_at(0, fetch("busy"), &Terms::default()).is_ok());
+    assert_eq!(taken.take(MAX_HELD_BACK).count(), MAX_HELD_BACK - 2);
+    sleep(COMMIT_TIMEOUT).await;
+    assert!(is_prompt(fetch("idle")).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_are_described_below_the_minimum_isr() {
+    let world = World::on(&Disk::memory());
+    let (state, id) = (world.partition(TRANSACTION_STATE), Str::from("id"));
+    world.transactions.lead(state.clone(), lead(&state, 1));
+    world.begin(&id, 7).await;
+    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
+    assert_eq!(world.state(&id).await, TransactionState::Empty);
+}
+
+/// Before version 2 of transactions the next one has the same epoch.
+#[tokio::test(start_paused = true)]
+async fn a_late_order_for_markers_does_not_end_the_next_transaction() {
+    let world = World::on(&Disk::memory());
+    let (state, written) = (world.partition(TRANSACTION_STATE), world.partition("t"));
+    lead(&written, 1);
+    world.transactions.lead(state.clone(), lead(&state, 1));
+    let (transactional_id, producer) = (Str::from("id"), Producer { id: 7, epoch: 0 });
+    world.begin(&transactional_id, producer.id).await;
+    let partitions = Included::from([(Str::from("t"), [0].into())]);
+    let late = MarkerOrder {
+        transactional_id: transactional_id.clone(),
+        producer,
+        committed: true,
+        partitions: partitions.clone(),
+        transaction_version: 0,
+        ending: Ending::Resumed,
+    };
+    world
+        .ask(Command::AddPartitions(AddPartitions { transactional_id, producer, client_version: 0, partitions }))
+        .await;
+    world.markers.accept(&world.transactions.all()[0], late);
+    sleep(PAUSES).await;
+    assert_eq!((written.log_end(), world.markers.in_work()), (0, 0));
+}

@@ -1,0 +1,334 @@
+//! The task of a share partition: it loads and writes the state, runs the timers, and writes dead letters.
+//!
+//! One write is in flight at a time. All changes that are made meanwhile go into the next one.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::OffsetReset;
+use observe::Seldom;
+use shares::StateBatch;
+use shares::coordinator::{LogEpoch, ShareState, merge};
+use shares::partition::{SharePartition, StateWrite};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
+
+use super::led::{LEASE, LedPartition};
+use super::truncation;
+
+/// The pause after an error of the share coordinator.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// How long the offset reset waits for a new leader's high watermark. An older one only delivers more records.
+const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+/// Closes the share partition when its task ends.
+pub(super) struct Driver(pub(super) Arc<LedPartition>);
+
+impl Driver {
+    pub(super) async fn run(self) {
+        let led = &*self.0;
+        let code = tokio::select! {
+            biased;
+            code = led.follow_metadata() => code,
+            Err(code) = led.store() => code,
+            never = led.keep_time() => match never {},
+            never = led.write_dead_letters() => match never {},
+        };
+        led.state.lock().closed = Some(code);
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        let led = &self.0;
+        let mut state = led.state.lock();
+        let code = *state.closed.get_or_insert(ErrorCode::NotLeaderOrFollower);
+        state.machine = None;
+        drop(state);
+        led.progress.set((led.progress.get().0, Some(code)));
+        led.waiters.wake();
+        let mut all = led.shares.led.lock();
+        if all.get(&led.key).is_some_and(|it| Arc::ptr_eq(it, led)) {
+            all.remove(&led.key);
+        }
+    }
+}
+
+/// The offset after the last one that has a state.
+fn end_of(start_offset: Offset, batches: &[StateBatch]) -> Offset {
+    batches.last().map_or(start_offset, |batch| batch.last_offset.saturating_add(1).max(start_offset))
+}
+
+enum Job {
+    Write(StateWrite, Duration),
+    Read(u64),
+    Wait,
+    Unload,
+}
+
+impl LedPartition {
+    /// Applies changes of the group's settings. Returns when this broker no longer leads the partition.
+    async fn follow_metadata(&self) -> ErrorCode {
+        let cluster = &self.shares.parts.cluster;
+        loop {
+            let offset = cluster.published_offset();
+            if self.shares.parts.partitions.topic_by_id(self.key.topic_id).is_none() || !self.partition.is_leader() {
+                return ErrorCode::NotLeaderOrFollower;
+            }
+            self.change(|_, _| ());
+            cluster.reached(offset + 1).await;
+        }
+    }
+
+    async fn keep_time(&self) -> Infallible {
+        loop {
+            self.change(|machine, now| machine.expire(now));
+            let due = {
+                let mut state = self.state.lock();
+                state.timer_due = state.machine.as_ref().and_then(SharePartition::deadline).unwrap_or(Duration::MAX);
+                state.timer_due
+            };
+            let left = due.saturating_sub(self.shares.parts.clock.monotonic());
+            tasks::timeout(left.min(MAX_SLEEP), self.timer.notified()).await;
+        }
+    }
+
+    /// Loads the state and stores its changes. Returns the code with which the share partition is closed.
+    async fn store(&self) -> Result<Infallible, ErrorCode> {
+        let (state_epoch, mut start_offset, mut end) = Box::pin(self.load()).await?;
+        let mut has_read = true;
+        loop {
+            match self.next_job(has_read) {
+                Job::Write(write, began) => {
+                    (start_offset, has_read) = (write.start_offset, false);
+                    end = end.max(end_of(start_offset, &write.batches));
+                    Box::pin(self.write(state_epoch, write, end)).await?;
+                    let is_awaited = {
+                        let mut state = self.state.lock();
+                        (state.lease_end, state.checked) = (began + LEASE, began.max(state.checked));
+                        std::mem::take(&mut state.is_lease_awaited)
+                    };
+                    if is_awaited {
+                        self.waiters.wake();
+                    }
+                    self.progress.set((self.change(|machine, _| machine.complete_write()).unwrap_or(0), None));
+                }
+                Job::Read(number) => {
+                    let stored = Box::pin(self.read()).await?;
+                    if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
+                        return Err(ErrorCode::NotLeaderOrFollower);
+                    }
+                    (self.state.lock().reads_done, has_read) = (number, true);
+                    self.waiters.wake();
+                }
+                Job::Wait => self.writer.notified().await,
+                Job::Unload => return Err(ErrorCode::NotLeaderOrFollower),
+            }
+        }
+    }
+
+    /// Reads and writes alternate while both are due.
+    fn next_job(&self, has_read: bool) -> Job {
+        let state = &mut *self.state.lock();
+        let Some(machine) = &mut state.machine else { return Job::Unload };
+        if state.reads_done < state.reads_requested && !(has_read && machine.is_write_due()) {
+            return Job::Read(state.reads_requested);
+        }
+        if let Some(write) = machine.begin_write() {
+            return Job::Write(write, *state.write_began.insert(self.shares.parts.clock.monotonic()));
+        }
+        if state.attachments > 0 || !machine.is_idle() {
+            return Job::Wait;
+        }
+        // Under the same lock, so that no session attaches in between.
+        state.closed = Some(ErrorCode::NotLeaderOrFollower);
+        Job::Unload
+    }
+
+    /// Returns the state epoch, and the start and the end of the stored offsets.
+    async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
+        let (began, read) = (tasks::now(), self.state.lock().reads_requested);
+        let unclean = self.unclean_elections().await;
+        let has_backoff = self.state.lock().config.options.backoff_ms > 0;
+        let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
+        // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
+        // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
+        let (mut superseded, mut truncated) = (None, None::<ShareState>);
+        if let Some(first) = predecessor
+            && let Some((epoch, mut stored)) =
+                self.read_as_predecessor(first..unclean[1].min(self.leader_epoch)).await?
+            && stored.log_epoch.is_none()
+        {
+            superseded = Some(LogEpoch::Reset(epoch));
+            stored.log_epoch = superseded;
+            truncated = self.follow_truncation(&mut stored, unclean).await?.then_some(stored);
+        }
+        let mut stored = self.read().await?;
+        if let Some(kept) = truncated.filter(|it| it.state_epoch == stored.state_epoch) {
+            // The coordinator has also dropped the batches before the truncation. They are written again below.
+            stored.batches = merge(&kept.batches, &stored.batches, stored.start_offset);
+        }
+        let is_new = stored.start_offset < 0;
+        if is_new {
+            stored.start_offset = self.initial_offset().await?;
+        } else if self.leader_epoch > 0 {
+            stored.log_epoch = stored.log_epoch.or(superseded);
+            tasks::sleep(LEASE).await;
+        }
+        let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
+        let (start_offset, end) = (stored.start_offset, end_of(stored.start_offset, &stored.batches));
+        let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
+        // A first start offset is stored before any delivery: another leader would choose a later one.
+        if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
+            let finished = stored.batches.iter().filter(|it| it.state.is_final());
+            let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
+            let (complete_count, batches) = (count.try_into().unwrap_or(i32::MAX), stored.batches.clone());
+            self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, end).await?;
+        }
+        let mut state = self.state.lock();
+        state.config.refresh(&self.shares.parts, &self.key.group);
+        state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
+        state.reads_done = read;
+        self.change_locked(&mut state, |machine, now| {
+            // The same leader unloads a share partition only after its back-offs.
+            if predecessor.is_some() {
+                machine.restart_backoffs(now);
+            }
+        });
+        self.waiters.wake();
+        self.shares.metrics.count_load(tasks::now() - began);
+        Ok((stored.state_epoch, start_offset, end))
+    }
+
+    /// Waits for the image of this leader's election, which is published after the partition has acted on it.
+    async fn unclean_elections(&self) -> [LeaderEpoch; 2] {
+        let (cluster, key) = (&self.shares.parts.cluster, &self.key);
+        let is_published = |image: &metadata::ClusterImage| {
+            let partition = image.topic_by_id(key.topic_id).and_then(|topic| topic.partitions.get(&key.partition));
+            partition.is_some_and(|it| it.leader_epoch >= self.leader_epoch)
+        };
+        cluster.wait_for(is_published).await;
+        cluster.image().unclean_elections(key.topic_id, key.partition)
+    }
+
+    /// The leader epoch of the stored state, if that has a start offset and comes from an earlier leader.
+    async fn predecessor(&self) -> Result<Option<LeaderEpoch>, ErrorCode> {
+        loop {
+            match self.shares.parts.persister.summary(&self.key).await {
+                Ok(it) => {
+                    return Ok(Some(it.leader_epoch).filter(|&old| it.start_offset >= 0 && old < self.leader_epoch));
+                }
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
+    /// The epoch of the last leader that has read the state, and the state. `None` if that epoch is after these.
+    async fn read_as_predecessor(
+        &self,
+        epochs: Range<LeaderEpoch>,
+    ) -> Result<Option<(LeaderEpoch, ShareState)>, ErrorCode> {
+        let (persister, key) = (&self.shares.parts.persister, &self.key);
+        loop {
+            match truncation::first_unfenced(epochs.clone(), move |epoch| persister.read(key, epoch)).await {
+                Ok(found) => return Ok(found),
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
+    /// Returns true if the log has lost records that have a state. The coordinator then has only the start offset.
+    async fn follow_truncation(&self, stored: &mut ShareState, unclean: [LeaderEpoch; 2]) -> Result<bool, ErrorCode> {
+        let from = end_of(stored.start_offset, &stored.batches);
+        let to = truncation::common_end(&self.partition, stored.log_epoch, from, unclean)?;
+        if from <= to {
+            return Ok(false);
+        }
+        tracing::warn!(
+            group = %self.key.group, partition = %self.partition, from, to,
+            "the log was truncated or ends before a share group's offset; moving the group back"
+        );
+        truncation::truncate(stored, to);
+        while let Err(code) =
+            self.shares.parts.persister.reset(&self.key, stored.state_epoch, stored.start_offset).await
+        {
+            self.before_retry(code).await?;
+        }
+        Ok(true)
+    }
+
+    /// Applies `share.auto.offset.reset`.
+    async fn initial_offset(&self) -> Result<Offset, ErrorCode> {
+        let (partition, parts, reset) = (&self.partition, &self.shares.parts, self.state.lock().config.reset);
+        let since = match reset {
+            OffsetReset::Earliest => return Ok(partition.log_start()),
+            OffsetReset::Latest => None,
+            OffsetReset::ByDuration(ms) => Some(parts.clock.now_ms().saturating_sub(ms).max(0)),
+        };
+        let is_known = || partition.knows_high_watermark().then_some(());
+        partition.wait_until(tasks::now() + HIGH_WATERMARK_TIMEOUT, is_known).await;
+        let latest = partition.high_watermark();
+        let Some(since) = since else { return Ok(latest) };
+        let found = partition.search(Some(since), &parts.work).await;
+        // Share consumers do not retry a partition after a timeout.
+        let found = found
+            .map_err(|code| if code == ErrorCode::RequestTimedOut { ErrorCode::KafkaStorageError } else { code })?;
+        Ok(found.map_or(latest, |(offset, ..)| offset.min(latest)))
+    }
+
+    async fn read(&self) -> Result<ShareState, ErrorCode> {
+        loop {
+            match self.shares.parts.persister.read(&self.key, self.leader_epoch).await {
+                Ok(stored) => return Ok(stored),
+                Err(code) => self.before_retry(code).await?,
+            }
+        }
+    }
+
+    /// `end` is the offset after the last one that has a stored state, with this write.
+    async fn write(&self, state_epoch: i32, write: StateWrite, end: Offset) -> Result<(), ErrorCode> {
+        let StateWrite { start_offset, complete_count, batches } = write;
+        let leader_epoch = self.leader_epoch;
+        let log_epoch = truncation::epoch_before(&truncation::epochs_of(&self.partition)?, end);
+        let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, batches };
+        self.flush_log(end).await?;
+        while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
+            self.before_retry(code).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the log as durable as the state that refers to it. After a power failure, new records would otherwise get
+    /// offsets that the group has finished.
+    async fn flush_log(&self, end: Offset) -> Result<(), ErrorCode> {
+        if !self.partition.awaits_disk(true, self.shares.parts.clock.now_ms()) {
+            return Ok(());
+        }
+        let code = self.partition.synced(end.min(self.partition.log_end()), tasks::now() + MAX_SLEEP).await;
+        if code.is_none() { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
+    }
+
+    /// Pauses after an error of the share coordinator. Fails with the code for clients if a retry is useless.
+    async fn before_retry(&self, code: ErrorCode) -> Result<(), ErrorCode> {
+        if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        static LINE: Seldom = Seldom::new();
+        LINE.say(self.shares.parts.clock.monotonic(), |left_out| {
+            tracing::warn!(
+                group = %self.key.group, partition = %self.partition, %code, left_out,
+                "cannot read or write a share partition's state; check that the group subscribes to the topic and \
+                 that __share_group_state is available"
+            );
+        });
+        // Also before a final error, because clients retry that at once.
+        tasks::sleep(RETRY_BACKOFF).await;
+        match code {
+            _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
+            _ if self.state.lock().attachments == 0 => Err(ErrorCode::NotLeaderOrFollower),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The settings of one share group, resolved again only when its metadata changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use config::{IsolationLevel, OffsetReset};
+use metadata::ConfigResource;
+use metadata::features::SHARE_VERSION;
+use replicas::live_config::{LiveConfig, set_for};
+use replicas::partition::Isolation;
+use shares::partition::Options;
+use types::{Offset, Str};
+
+use super::ShareParts;
+
+/// The level of `share.version` that enables dead letters.
+const DEAD_LETTERS_SINCE: i16 = 2;
+
+#[derive(Clone, Debug)]
+pub(super) struct GroupConfig {
+    pub(super) options: Options,
+    pub(super) isolation: Isolation,
+    pub(super) reset: OffsetReset,
+    pub(super) dead_letter_topic: Str,
+    pub(super) copies_records: bool,
+    /// The metadata offset at which `source` was last compared.
+    offset: Offset,
+    /// The group's overrides, and the level of `share.version`.
+    source: (Option<Arc<BTreeMap<Str, Str>>>, i16),
+}
+
+impl GroupConfig {
+    pub(super) fn of(parts: &ShareParts, group: &Str) -> GroupConfig {
+        let (offset, image, settings) = (parts.cluster.published_offset(), parts.cluster.image(), &parts.settings);
+        let (resource, level) = (ConfigResource::group(group.clone()), image.feature_level(SHARE_VERSION));
+        let own = LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
+        let within = |value: i32, key: &str| {
+            let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));
+            value.min(bound("max")).max(bound("min"))
+        };
+        let mut options = Options::default();
+        options.lock_ms = within(own.share_record_lock_duration_ms, "record.lock.duration.ms").into();
+        options.delivery_limit = within(own.share_delivery_count_limit, "delivery.count.limit") as i16;
+        options.max_locks = within(own.share_partition_max_record_locks, "partition.max.record.locks").into();
+        options.allows_renewal = own.share_renew_acknowledge_enable;
+        options.has_dead_letters = level >= DEAD_LETTERS_SINCE && !own.errors_deadletterqueue_topic_name.is_empty();
+        options.backoff_ms = own.vltava_share_retry_backoff_ms;
+        options.max_backoff_ms = own.vltava_share_retry_backoff_max_ms;
+        options.delay_ms = own.vltava_share_delivery_delay_ms;
+        if !options.has_dead_letters && !own.errors_deadletterqueue_topic_name.is_empty() {
+            static LINE: observe::Seldom = observe::Seldom::new();
+            LINE.say(parts.clock.monotonic(), |left_out| {
+                tracing::warn!(%group, left_out, "the group gets no dead letters; upgrade share.version to 2");
+            });
+        }
+        GroupConfig {
+            options,
+            isolation: match own.share_isolation_level {
+                IsolationLevel::ReadCommitted => Isolation::Committed,
+                IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
+            },
+            reset: own.share_auto_offset_reset,
+            dead_letter_topic: own.errors_deadletterqueue_topic_name.into(),
+            copies_records: own.errors_deadletterqueue_copy_record_enable,
+            offset,
+            source: (image.configs_of(&resource).cloned(), level),
+        }
+    }
+
+    /// Returns true if the settings have changed.
+    pub(super) fn refresh(&mut self, parts: &ShareParts, group: &Str) -> bool {
+        let offset = parts.cluster.published_offset();
+        if std::mem::replace(&mut self.offset, offset) == offset {
+            return false;
+        }
+        let image = parts.cluster.image();
+        let overrides = image.configs_of(&ConfigResource::group(group.clone())).cloned();
+        let has_changed = self.source != (overrides, image.feature_level(SHARE_VERSION));
+        if has_changed {
+            *self = GroupConfig::of(parts, group);
+        }
+        has_changed
+    }
+}

@@ -1,0 +1,248 @@
+//! Reads the batch headers that a share fetch needs. The records themselves go from the file to the socket.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use batch::{BatchView, HEADER_LENGTH, Header};
+use bytes::Bytes;
+use replicas::partition::{Isolation, Partition, Read, ReadError, ReadRequest, is_remote};
+use runtime::FileSlice;
+use shares::partition::{Acquired, LogBatch, LogRead};
+use storage::{Gaps, Verified};
+use types::{ErrorCode, NO_EPOCH, Offset};
+
+use super::{Delivery, FetchLimits};
+
+/// The batches that one fetch looks at in one partition.
+const MAX_BATCHES: usize = 4_096;
+/// After a small batch, the next headers are read in one piece.
+const SMALL_BATCH_BYTES: u32 = 2 * 1024;
+const CHUNK_BYTES: u32 = 16 * 1024;
+/// The size of a verified read. In a compacted log, one serves many batches.
+const VERIFIED_BYTES: usize = 64 * 1024;
+
+/// Batches of a slice.
+pub(super) struct Scanned {
+    pub(super) log: LogRead,
+    slice: FileSlice,
+    /// Where each batch begins in the slice, and where the last one ends.
+    positions: Vec<u32>,
+}
+
+impl Scanned {
+    /// Cuts the slice to the batches from the first to the last acquired record.
+    pub(super) fn delivery(&self, acquired: Vec<Acquired>) -> Option<Delivery> {
+        let (first, end) = (acquired.first()?.first, acquired.last()?.end);
+        let from = self.positions[self.log.batches.partition_point(|batch| batch.end <= first)];
+        let to = self.positions[self.log.batches.partition_point(|batch| batch.first < end)];
+        Some(Delivery { slice: part(&self.slice, from, to - from), acquired })
+    }
+}
+
+fn part(slice: &FileSlice, from: u32, length: u32) -> FileSlice {
+    let length = length.min(slice.length - from);
+    let bytes = slice.bytes.as_ref().map(|bytes| bytes.slice(from as usize..(from + length) as usize));
+    FileSlice { file: slice.file.clone(), position: slice.position + u64::from(from), length, bytes }
+}
+
+fn copy(slice: &FileSlice) -> Result<Bytes, ErrorCode> {
+    let copied = slice.read_if_cached().transpose().unwrap_or_else(|| tasks::block_in_place(|| slice.read()));
+    copied.map_err(|error| {
+        tracing::error!(%error, "cannot read a segment");
+        ErrorCode::KafkaStorageError
+    })
+}
+
+pub(super) fn read(
+    partition: &Partition,
+    offset: Offset,
+    max_bytes: u32,
+    at_least_one: bool,
+    isolation: Isolation,
+) -> Result<Read, ErrorCode> {
+    let request = ReadRequest {
+        offset,
+        max_bytes,
+        at_least_one,
+        isolation,
+        current_leader_epoch: NO_EPOCH,
+        last_fetched_epoch: NO_EPOCH,
+        allows_follower: false,
+        is_estimate: false,
+    };
+    partition.read(&request).map_err(|error| match error {
+        ReadError::Refused(code) => code,
+        ReadError::Diverging { .. } => ErrorCode::NotLeaderOrFollower,
+    })
+}
+
+/// The batches from an offset on, until they have enough records for the fetch.
+///
+/// A redelivery reads them in full from the file, so that a read error or corruption cannot use up their attempts.
+pub(super) fn batches(
+    partition: &Partition,
+    from: Offset,
+    limits: &FetchLimits,
+    is_redelivery: bool,
+    isolation: Isolation,
+) -> Result<Option<Scanned>, ErrorCode> {
+    let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
+    let Some(slice) = read.slice else { return Ok(None) };
+    let slice = if is_redelivery && !is_remote(&slice) { FileSlice { bytes: None, ..slice } } else { slice };
+    let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
+    let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
+    let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &slice) };
+    let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
+    while headers.position < slice.length && records < limits.max_records && batches.len() < MAX_BATCHES {
+        let header = match headers.read(next..readable_end) {
+            Ok(header) => header,
+            Err(code) if batches.is_empty() => return Err(code),
+            Err(_) => break,
+        };
+        while let Some((producer, _)) = aborted.next_if(|&(_, first)| first <= header.last_offset()) {
+            aborting.insert(producer);
+        }
+        if header.is_control() {
+            aborting.remove(&header.producer_id());
+        }
+        let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id());
+        let is_skipped = is_aborted || has_no_records(&header);
+        // The header of a compressed message of format 0 or 1 lacks its first offset.
+        let first = if header.is_legacy() { next } else { header.base_offset().max(next) };
+        next = header.next_offset();
+        records += if is_skipped { 0 } else { next - first };
+        batches.push(LogBatch { first, end: next, timestamp: header.max_timestamp(), is_skipped });
+        positions.push(headers.position);
+    }
+    Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, slice, positions }))
+}
+
+/// Checks that the log has no batch in this range.
+pub(super) fn check_empty(partition: &Partition, range: Range<Offset>) -> Result<(), ErrorCode> {
+    match partition.log().read_verified(range, 1, Gaps::Allowed).map_err(|error| error.code())? {
+        Verified::Intact { records, .. } if records.is_empty() => Ok(()),
+        _ => Err(ErrorCode::CorruptMessage),
+    }
+}
+
+/// Checks that the slice begins with the log's first batch in this range, and that its offsets are intact.
+pub(super) fn check_first(partition: &Partition, slice: &FileSlice, range: Range<Offset>) -> Result<(), ErrorCode> {
+    Headers::new(partition, slice).read(range).map(drop)
+}
+
+fn has_no_records(header: &Header) -> bool {
+    header.is_control() || header.count() == 0
+}
+
+struct Headers<'s> {
+    partition: &'s Partition,
+    slice: &'s FileSlice,
+    position: u32,
+    /// The bytes from `position` on that are read already.
+    buffered: Bytes,
+    last_size: u32,
+    /// The remaining batches of the last verified read.
+    verified: Bytes,
+    /// Every batch gets a CRC check.
+    checks_all: bool,
+}
+
+impl<'s> Headers<'s> {
+    fn new(partition: &'s Partition, slice: &'s FileSlice) -> Headers<'s> {
+        Headers {
+            partition,
+            slice,
+            position: 0,
+            buffered: Bytes::new(),
+            last_size: u32::MAX,
+            verified: Bytes::new(),
+            checks_all: false,
+        }
+    }
+
+    fn fill(&mut self, needed: u32) -> Result<(), ErrorCode> {
+        if self.buffered.len() < needed as usize {
+            let length = if self.last_size <= SMALL_BATCH_BYTES { CHUNK_BYTES.max(needed) } else { needed };
+            self.buffered = copy(&part(self.slice, self.position, length))?;
+        }
+        Ok(())
+    }
+
+    /// The next header, whose last offset must be in this range. A corrupt one must not make the group skip records.
+    fn read(&mut self, expected: Range<Offset>) -> Result<Header, ErrorCode> {
+        self.fill(HEADER_LENGTH as u32)?;
+        let header = Header::parse_stored(&self.buffered).map_err(|_| ErrorCode::CorruptMessage)?;
+        let last = header.base_offset().checked_add(header.last_offset_delta().into());
+        let fits = header.size() <= (self.slice.length - self.position) as usize;
+        if !fits || header.last_offset_delta() < 0 || !last.is_some_and(|last| expected.contains(&last)) {
+            return Err(ErrorCode::CorruptMessage);
+        }
+        // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
+        let may_be_from_disk = self.slice.bytes.is_none() && expected.start < self.partition.log().recovery_point();
+        if self.checks_all
+            || may_be_from_disk
+            || has_no_records(&header)
+            || header.count().checked_sub(1) != Some(header.last_offset_delta())
+        {
+            self.fill(header.size() as u32)?;
+            let checked = BatchView::parse_stored(&self.buffered).and_then(|batch| batch.check_crc());
+            checked.map_err(|error| self.corrupt(header.base_offset(), &error))?;
+        }
+        self.last_size = header.size() as u32;
+        self.position += self.last_size;
+        self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
+        // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
+        let end = header.next_offset();
+        if !is_remote(self.slice)
+            && (header.base_offset() > expected.start || (end < expected.end && self.next_base_offset() != Some(end)))
+        {
+            self.verify(&header, expected)?;
+        }
+        Ok(header)
+    }
+
+    /// The base offset of the segment's next batch, which may be outside the slice.
+    fn next_base_offset(&mut self) -> Option<Offset> {
+        let (position, length) = (self.slice.position + u64::from(self.position), HEADER_LENGTH as u32);
+        let bytes = if self.position < self.slice.length {
+            self.fill(length).ok()?;
+            self.buffered.clone()
+        } else {
+            FileSlice { file: self.slice.file.clone(), position, length, bytes: None }.read().ok()?
+        };
+        Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
+    }
+
+    /// Checks that a verified read finds this batch as the first of the range. It tells a gap from a corrupt batch.
+    fn verify(&mut self, header: &Header, range: Range<Offset>) -> Result<(), ErrorCode> {
+        let log = self.partition.log();
+        // The first segment can begin after the log start offset.
+        let mut from = if log.segment_range(range.start).is_some() { range.start } else { header.last_offset() };
+        loop {
+            while let Ok(found) = Header::parse_stored(&self.verified) {
+                self.verified = self.verified.slice(found.size().min(self.verified.len())..);
+                if found.next_offset() > range.start {
+                    // They differ if a repair or compaction has replaced the segment since the slice was read.
+                    return (found.base_offset() == header.base_offset())
+                        .then_some(())
+                        .ok_or(ErrorCode::OffsetOutOfRange);
+                }
+            }
+            let read = tasks::block_in_place(|| log.read_verified(from..range.end, VERIFIED_BYTES, Gaps::Allowed));
+            match read.map_err(|error| error.code())? {
+                Verified::Intact { records, next_offset } => {
+                    (self.verified, from) = (Bytes::from(records), next_offset)
+                }
+                Verified::Corrupt { reason, .. } => return Err(self.corrupt(from, &reason)),
+            }
+        }
+    }
+
+    /// Starts the repair of the segment with this offset.
+    fn corrupt(&self, offset: Offset, reason: &dyn std::fmt::Display) -> ErrorCode {
+        if let Some(segment) = self.partition.log().segment_range(offset) {
+            self.partition.note_corruption(segment.start, Gaps::Allowed, reason);
+        }
+        ErrorCode::CorruptMessage
+    }
+}

@@ -1,0 +1,257 @@
+//! The requests of `vltava mirrors`. Any broker handles them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metadata::Refusal;
+use metadata::image::Configs;
+use metadata::image::mirror::{TopicState, key};
+use types::{ErrorCode, Str};
+use vltava_client::KeyWarning;
+use wire::mirror_response::{Mirror, Partition, Topic};
+use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
+
+use super::describe::{describe, describe_topic};
+use super::settings::{is_client_key, is_state_key};
+use super::source::{Source, SourceTopics, metadata_request};
+use super::topics::Plan;
+use super::view::{ACTIVE, PAUSED, STOPPED, View, entry, of_topics, removal, setting};
+use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics};
+
+const MAX_MIRRORS: usize = 100;
+/// Attempts of a request that meets other changes of the mirror.
+const MAX_ATTEMPTS: u32 = 8;
+const BACKOFF: Duration = Duration::from_millis(25);
+/// The operation Read in a set of authorized operations.
+const READ_BIT: i32 = 1 << 3;
+
+impl Mirrors {
+    /// Carries out an authorized request.
+    pub async fn handle(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let mut attempt = 1;
+        loop {
+            match self.attempt(request).await {
+                Err(error) if error.code == ErrorCode::InvalidUpdateVersion && attempt < MAX_ATTEMPTS => {}
+                result => return result,
+            }
+            tasks::sleep(BACKOFF * attempt).await;
+            attempt += 1;
+        }
+    }
+
+    async fn attempt(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let (mut view, name) = (self.view(&request.name), &request.name);
+        let mut response = MirrorResponse::default();
+        match request.action.as_str() {
+            "origins" => response.mirrors.push(self.origins(name)),
+            "describe" if name.is_empty() => {
+                let names: Vec<Str> = view.image.mirrors().map(|it| it.0.into()).collect();
+                let described: Vec<_> = names.iter().map(|name| self.describe(name)).collect();
+                response.mirrors = tasks::join_all(described).await;
+            }
+            "create" => {
+                check_new(&view)?;
+                return Box::pin(self.configure(view, request)).await;
+            }
+            _ if view.version == 0 => {
+                let message = format!("mirror {name} does not exist: `vltava mirrors list` shows the mirrors");
+                return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
+            }
+            "describe" => response.mirrors.push(self.describe(name).await),
+            "promote" | "failover" => return Box::pin(self.switch(view, request, request.action == "promote")).await,
+            "delete" => {
+                self.try_confirm_cleanup(name).await;
+                view = self.view(name);
+                let update = deletion(&view)?;
+                self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
+                tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
+            }
+            _ if view.state() == STOPPED => {
+                return Err(invalid(format!("mirror {name} is stopped: delete it, and create a new one")));
+            }
+            "alter" | "resume" => return Box::pin(self.configure(view, request)).await,
+            "pause" => {
+                let (settings, validate_only) = (vec![setting(key::STATE, Some(PAUSED))], request.dry_run);
+                self.update(&mut view, MirrorUpdate { settings, validate_only, ..Default::default() }).await?;
+                response.mirrors.push(self.describe(name).await);
+            }
+            _ => return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown mirror action: upgrade the brokers")),
+        }
+        Ok(response)
+    }
+
+    async fn describe(&self, name: &str) -> Mirror {
+        let view = self.view(name);
+        describe(&view, &self.status(&view).await)
+    }
+
+    /// Includes the topics whose failure only their leaders know so far.
+    async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
+        let status = self.status(view).await;
+        let failed =
+            view.topics.values().filter(|it| describe_topic(it, "", &status).state == TopicState::Failed.name());
+        let updates = failed.map(|topic| {
+            let state =
+                if topic.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
+            let mut entries = topic.replace_offsets(key::DIVERGED_AT, &[]);
+            entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
+            topic.enter(state, entries)
+        });
+        updates.collect()
+    }
+
+    /// Creates, alters or resumes a mirror, after checking its settings and rights at the source. The response lists the
+    /// topics that are added. Only a new mirror is rejected for the problems of single topics.
+    async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let (mut stored, mut response) = (merged(&view, request)?, MirrorResponse::default());
+        let mut source = self.source(&view.name, &stored)?;
+        if let Some(unknown) = source.settings.warnings.iter().find(|it| is_misspelled(it)) {
+            return Err(invalid(unknown.to_string()));
+        }
+        response.notes.extend(source.settings.warnings.iter().map(|it| Str::from(it.to_string())));
+        let topics = topics::list(&mut source, &view).await?;
+        if source.cluster_id == self.parts.cluster_id {
+            return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
+        }
+        let mut plan = topics::plan(&mut source, &view, &topics, false, || self.now_ms()).await?;
+        let ends = source.end_offsets(&topics).await;
+        let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request.truncate).await?;
+        response.notes.append(&mut plan.notes);
+        check_read_rights(&mut source, &topics, &mut plan).await;
+        let groups = source_groups::read(&mut source, &ends, false).await;
+        response.notes.extend(groups.notes);
+        response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
+        let acl_error = acls::plan(&mut source, &view).await.err().map(|it| it.message);
+        let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
+        problems.extend(plan.problems.into_iter().map(|it| it.1).chain(groups.problems).chain(acl_error));
+
+        stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
+        let state = if request.action == "alter" { view.state() } else { ACTIVE };
+        stored.insert(key::STATE.into(), state.into());
+        response.mirrors.push(Mirror {
+            name: view.name.clone(),
+            state: state.into(),
+            source_cluster_id: source.cluster_id.clone(),
+            group_count: groups.groups.len() as i32,
+            topics: plan
+                .updates
+                .iter()
+                .filter(|it| !view.topics.contains_key(&it.name))
+                .map(|it| added(it, &ends, &truncated))
+                .collect(),
+            ..Mirror::default()
+        });
+        if !response.blockers.is_empty() {
+            return Ok(response);
+        }
+        let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(plan.updates) };
+        let names = view.stored.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
+        update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
+        if request.action == "resume" {
+            update.topics.extend(self.retry_failed(&view).await);
+        }
+        self.update(&mut view, update).await?;
+        tracing::info!(mirror = %view.name, action = %request.action, dry_run = request.dry_run, "mirror configured");
+        // Returns when every broker has the change.
+        self.status(&view).await;
+        Ok(response)
+    }
+}
+
+fn check_new(view: &View) -> Result<()> {
+    if view.version != 0 {
+        let message = format!("mirror {} already exists: change it with `vltava mirrors alter`", view.name);
+        Err(Refusal::new(ErrorCode::DuplicateResource, message))
+    } else if types::validate_topic_name(&view.name).is_err() {
+        Err(invalid("a mirror's name has 1 to 249 ASCII letters, digits, '.', '_' and '-'"))
+    } else if view.image.mirrors().count() >= MAX_MIRRORS {
+        Err(invalid(format!("a cluster can have at most {MAX_MIRRORS} mirrors: delete one")))
+    } else {
+        Ok(())
+    }
+}
+
+/// A client's file may have keys of other programs. One that looks like a filter must not be ignored.
+fn is_misspelled(warning: &KeyWarning) -> bool {
+    let starts = [
+        "topics.",
+        "topic.inc",
+        "topic.exc",
+        "topic.prop",
+        "groups.",
+        "group.inc",
+        "group.exc",
+        "acl",
+        "sync.",
+        "bytes.",
+    ];
+    matches!(warning, KeyWarning::Unknown { key, .. } if starts.iter().any(|start| key.starts_with(start)))
+}
+
+/// The client's keys are replaced together, so that stored credentials are never sent to a new address.
+fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
+    let mut stored = Configs::clone(&view.stored);
+    if let Some(first) = request.settings.iter().find(|it| is_client_key(&it.name)) {
+        if view.version != 0
+            && request.settings.iter().all(|it| !it.name.contains("bootstrap") && !it.name.contains("broker.list"))
+        {
+            return Err(invalid(format!(
+                "`{}` is not a key of a mirror: replace the client's keys together, with --source",
+                first.name
+            )));
+        }
+        stored.retain(|name, _| !is_client_key(name));
+    }
+    for it in &request.settings {
+        let is_pinned = it.name == key::SOURCE_CLUSTER && view.stored.get(&it.name).is_some_and(|id| *id != it.value);
+        if is_pinned || is_state_key(&it.name) {
+            return Err(invalid(format!("`{}` of a mirror cannot be changed", it.name)));
+        }
+        stored.insert(it.name.detached(), it.value.detached());
+    }
+    Ok(stored)
+}
+
+/// A source that does not report authorized operations shows a missing right at the first fetch.
+async fn check_read_rights(source: &mut Source, topics: &SourceTopics, plan: &mut Plan) {
+    let names: Vec<Str> = topics.keys().cloned().collect();
+    let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(Some(&names)) };
+    for topic in source.ask(&source.any.clone(), &request).await.unwrap_or_default().topics {
+        if topic.topic_authorized_operations > 0 && topic.topic_authorized_operations & READ_BIT == 0 {
+            plan.add_problem(&topic.name.unwrap_or_default(), "grant the mirror's principal Read on it at the source");
+        }
+    }
+}
+
+fn added(
+    topic: &wire::mirror_update::Topic,
+    ends: &BTreeMap<super::Key, i64>,
+    truncated: &BTreeMap<Str, i64>,
+) -> Topic {
+    let partitions = (0..topic.partition_count).map(|partition_index| {
+        let source_end_offset = ends.get(&(topic.name.clone(), partition_index)).copied().unwrap_or(-1);
+        Partition { partition_index, source_end_offset, ..Partition::default() }
+    });
+    let state = if topic.topic_id.is_zero() { TopicState::Mirroring } else { TopicState::Rewinding };
+    Topic {
+        name: topic.name.clone(),
+        state: state.name().into(),
+        truncated_records: truncated.get(&topic.name).copied().unwrap_or(0),
+        partitions: partitions.collect(),
+        ..Topic::default()
+    }
+}
+
+/// The topics keep their offsets of the switch, which a failback needs.
+fn deletion(view: &View) -> Result<MirrorUpdate> {
+    if let Some(topic) = view.topics.values().find(|it| it.stored.state() != TopicState::Stopped) {
+        let (topic, mirror) = (&topic.image.name, &view.name);
+        return Err(invalid(format!(
+            "topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first"
+        )));
+    }
+    if let Some(warning) = cleanup::suspension_warning(view) {
+        return Err(invalid(warning));
+    }
+    Ok(of_topics(view.topics.values().map(|it| it.update(vec![removal(key::MIRROR)])).collect()))
+}

@@ -1,0 +1,141 @@
+//! Assigns the mirrored partitions that this broker leads to fetchers, one for each of their leaders at the source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::mirror::TopicState;
+use parking_lot::Mutex;
+use replicas::peers::Address;
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use types::{ErrorCode, NO_EPOCH, Str};
+
+use super::copy::{Assigned, Progress, Stop, check_identity};
+use super::fetcher::Fetcher;
+use super::source::{Source, SourceTopics};
+use super::view::{ACTIVE, View};
+use super::{Mirrors, Running};
+
+/// A deposed source leader can keep responding without errors, so the metadata is also read without a reason.
+const METADATA_MAX_AGE: Duration = Duration::from_secs(10);
+const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+struct Started {
+    partitions: Vec<Assigned>,
+    ended: CancellationToken,
+    _stop: DropGuard,
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    let (mut fetchers, trouble) = (BTreeMap::<Address, Started>::new(), Arc::new(Notify::new()));
+    let (mut assigned, mut backoff, mut refresh_at) = (Vec::new(), FIRST_BACKOFF, tasks::now());
+    loop {
+        let changed = mirrors.next_image();
+        let led = led_partitions(&mirrors, &running, &mirrors.view(&running.name));
+        if led.is_empty() {
+            fetchers.clear();
+            assigned.clear();
+            changed.await;
+            continue;
+        }
+        if led != assigned || tasks::now() >= refresh_at {
+            let mut names: Vec<Str> = led.iter().map(|it| it.key.0.clone()).collect();
+            names.dedup();
+            match source.metadata(Some(&names)).await {
+                Ok(topics) => {
+                    let routes = route(&led, &source, topics, &trouble);
+                    fetchers
+                        .retain(|address, it| !it.ended.is_cancelled() && routes.get(address) == Some(&it.partitions));
+                    for (address, partitions) in routes {
+                        fetchers.entry(address.clone()).or_insert_with(|| {
+                            let fetcher =
+                                Fetcher::new(&mirrors, &running, source.fork(), address, &partitions, &trouble);
+                            let ended = CancellationToken::new();
+                            mirrors.spawn(&ended, Box::pin(fetcher.run(ended.clone())));
+                            Started { partitions, _stop: ended.clone().drop_guard(), ended }
+                        });
+                    }
+                }
+                Err(error) => {
+                    let stop = match error.code {
+                        ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
+                        _ => Stop::Retry(error.message),
+                    };
+                    led.iter().for_each(|it| it.note(&stop));
+                    trouble.notify_one();
+                }
+            }
+            (assigned, refresh_at) = (led, tasks::now() + METADATA_MAX_AGE);
+        }
+        tokio::select! {
+            biased;
+            () = trouble.notified() => {
+                tasks::sleep(backoff).await;
+                (backoff, refresh_at) = ((backoff * 2).min(MAX_BACKOFF), tasks::now());
+            }
+            () = changed => {}
+            () = tasks::sleep_until(refresh_at) => backoff = FIRST_BACKOFF,
+        }
+    }
+}
+
+/// The partitions to fetch. Also drops the progress of those that have moved away or are no longer mirrored.
+fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assigned> {
+    let (logs, mut all, mut led) = (&mirrors.parts.logs, running.progress.lock(), Vec::new());
+    let mut before = std::mem::take(&mut *all);
+    for topic in view.topics_in(TopicState::Mirroring) {
+        let Some(local) = logs.partitions.topic_by_id(topic.image.id) else { continue };
+        for (number, registration) in topic.image.partitions.iter().filter(|(_, it)| it.leader == logs.node) {
+            let Some(partition) = local.partition(*number) else { continue };
+            let (key, epoch) = ((topic.image.name.clone(), *number), registration.leader_epoch);
+            let progress = match before.remove(&key).filter(|it| it.0 == local.id()) {
+                Some((_, known)) if !known.lock().is_outdated(&topic.stored) => known,
+                Some((_, known)) => Arc::new(Mutex::new(known.lock().resume(&topic.stored, *number))),
+                None => Arc::new(Mutex::new(Progress::new(&topic.stored, *number))),
+            };
+            all.insert(key.clone(), (local.id(), progress.clone()));
+            if view.state() == ACTIVE && epoch >= topic.stored.first_local_epoch() && !progress.lock().has_failed {
+                led.push(Assigned::new(key, partition, local.clone(), epoch, &topic.stored, progress));
+            }
+        }
+    }
+    led
+}
+
+fn route(
+    led: &[Assigned],
+    source: &Source,
+    mut topics: SourceTopics,
+    trouble: &Notify,
+) -> BTreeMap<Address, Vec<Assigned>> {
+    topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
+    let mut routes: BTreeMap<Address, Vec<Assigned>> = BTreeMap::new();
+    for assigned in led {
+        match leader_of(assigned, source, &topics) {
+            Ok((leader, source_epoch)) => {
+                routes.entry(leader).or_default().push(Assigned { source_epoch, ..assigned.clone() })
+            }
+            Err(stop) => {
+                assigned.note(&stop);
+                trouble.notify_one();
+            }
+        }
+    }
+    routes
+}
+
+pub(super) fn leader_of(assigned: &Assigned, source: &Source, topics: &SourceTopics) -> Result<(Address, i32), Stop> {
+    let topic = check_identity(topics.get(&assigned.key.0), assigned.source_topic_id)?;
+    let partition = topic.partitions.get(assigned.key.1 as usize).filter(|it| it.partition_index == assigned.key.1);
+    let found = partition.and_then(|it| Some((source.brokers.get(&it.leader_id)?.clone(), it.leader_epoch)));
+    let (leader, epoch) = found.ok_or_else(|| Stop::Retry("the source partition has no leader".into()))?;
+    // A deposed leader lacks the newer records, which would look like a divergence.
+    if epoch != NO_EPOCH && assigned.partition.log().latest_epoch() > Some(epoch) {
+        let message = "the source's leader epoch is lower than that of the copied records; if the source was restored or \
+                       recreated, keep the copy with `vltava mirrors failover`, or delete the topic here to copy it again";
+        return Err(Stop::Retry(message.into()));
+    }
+    Ok((leader, epoch))
+}

@@ -1,0 +1,147 @@
+//! Configs arrive later than records. Retention and compaction must not apply outdated ones to newer records.
+
+use std::sync::Arc;
+
+use metadata::image::Configs;
+use metadata::image::mirror::{TopicState, key};
+use metadata::{ClusterImage, ConfigResource};
+use storage::LogOptions;
+use types::Str;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::source::Source;
+use super::sync::same_topics;
+use super::view::{LocalTopic, View, names_of, of_topics, removal};
+use super::{Mirrors, Result, configs};
+
+const COMPACTION_KEYS: [&str; 3] = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+/// A higher value keeps more records, and a negative one keeps all.
+const LIMIT_KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
+
+/// Removes the copied retention limits from a log's options, and leaves those that were set here. Returns the options
+/// for the records that the source has deleted.
+pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptions) -> Option<Arc<LogOptions>> {
+    let stored =
+        image.mirrored_topic(topic).filter(|it| it.state() != TopicState::Stopped || it.is_cleanup_suspended())?;
+    let is_copied = |name: &str| {
+        image.config(&ConfigResource::topic(topic), name).is_some_and(|it| it.as_str() == stored.copied_config(name))
+    };
+    // Only this cluster deletes, so the source's log start offset does not move.
+    if !stored.copied_config("cleanup.policy").contains("delete") {
+        return None;
+    }
+    let complete = Arc::new(options.clone());
+    if is_copied("retention.ms") {
+        options.retention_ms = -1;
+    }
+    if is_copied("retention.bytes") {
+        options.retention_bytes = -1;
+    }
+    Some(complete)
+}
+
+/// The topics that have failed over with configs that the source has not confirmed.
+pub(super) fn suspended(view: &View) -> Vec<LocalTopic> {
+    view.topics.values().filter(|topic| topic.stored.is_cleanup_suspended()).cloned().collect()
+}
+
+pub(super) fn suspension_warning(view: &View) -> Option<Str> {
+    let (names, mirror) = (names_of(&suspended(view)), &view.name);
+    let (first, others) = names.split_first()?;
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    // Without the flag, the command would switch the other topics too.
+    let topics = if view.state() == super::view::STOPPED { "" } else { " --topics TOPICS" };
+    let warning = format!(
+        "retention and compaction of topic {first}{more} are suspended, because the source may have changed their \
+         configs before the failover: check the configs, then run `vltava mirrors failover {mirror}{topics} \
+         --accept-retention`"
+    );
+    Some(warning.into())
+}
+
+impl Mirrors {
+    /// Ends the suspension after a failover, if the source responds.
+    pub(super) async fn confirm_cleanup(&self, source: &mut Source, view: &mut View) -> Result<()> {
+        let (topics, mut updates) = (suspended(view), Vec::new());
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let described = source.metadata(Some(&names_of(&topics))).await?;
+        let found = configs::read(source, &Vec::from_iter(same_topics(view, &described).into_keys())).await?;
+        for topic in &topics {
+            let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
+            updates.extend(confirmation(source, view, topic, configs));
+        }
+        if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
+    }
+}
+
+/// Takes only raised limits, because a source that is being retired may be emptied on purpose. Another cleanup policy
+/// needs an operator.
+fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Configs) -> Option<TopicUpdate> {
+    if configs.get("cleanup.policy")?.as_str() != topic.stored.copied_config("cleanup.policy") {
+        return None;
+    }
+    let (mut update, own) =
+        (topic.update(Vec::new()), view.image.configs_of(&ConfigResource::topic(&topic.image.name)));
+    configs::merge(&mut update, &source.settings, configs, Some((&topic.stored, &own.cloned().unwrap_or_default())));
+    let kept = |value: &str| value.parse::<i64>().map_or(0, |it| u64::try_from(it).unwrap_or(u64::MAX));
+    update.configs.retain(|it| {
+        let is_raised = it.value.as_ref().is_some_and(|new| kept(new) > kept(topic.stored.copied_config(&it.name)));
+        is_raised && LIMIT_KEYS.contains(&it.name.as_str())
+    });
+    Some(TopicUpdate { entries: vec![removal(key::CLEANUP_SUSPENDED)], ..update })
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, name: Str, mut source: Source) {
+    loop {
+        tasks::sleep(source.settings.sync_interval).await;
+        if !source.settings.follows_log_start {
+            expire(&mirrors, &name);
+        }
+        // The coordinator reports a source that does not respond.
+        let _ = release(&mirrors, &name, &mut source).await;
+    }
+}
+
+fn expire(mirrors: &Mirrors, name: &str) {
+    let topics = mirrors.view(name).topics.into_values();
+    let topics = topics.filter_map(|it| mirrors.parts.logs.partitions.topic_by_id(it.image.id));
+    for partition in topics.flat_map(|it| it.partitions()) {
+        if let Err(error) = partition.expire_mirrored() {
+            tracing::warn!(%partition, %error, "cannot apply the retention of a mirrored topic");
+        }
+    }
+}
+
+/// Releases this broker's copied records for compaction, when the source has shown the same configs after them.
+async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<()> {
+    let mut waiting = Vec::new();
+    for topic in mirrors.view(name).topics_in(TopicState::Mirroring) {
+        let replicas =
+            mirrors.parts.logs.partitions.topic_by_id(topic.image.id).into_iter().flat_map(|it| it.partitions());
+        let due = replicas.filter(|it| it.log().options().compact && it.compactable_end() < it.high_watermark());
+        for partition in due {
+            // A local run ends at a segment boundary. A tiered log has no local runs.
+            let (released, committed) = (partition.compactable_end(), partition.high_watermark());
+            let cleanable = tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms()));
+            let end = cleanable.map_or(released, |it| it.map_or(committed, |it| it.first_uncleanable));
+            waiting.extend((end > released).then(|| (topic.clone(), end, partition)));
+        }
+    }
+    let mut names: Vec<Str> = waiting.iter().map(|it| it.0.image.name.clone()).collect();
+    names.dedup();
+    if names.is_empty() {
+        return Ok(());
+    }
+    source.metadata(Some(&[])).await?;
+    let found = configs::read(source, &names).await?;
+    for (topic, end, partition) in waiting {
+        let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
+        let copied = |name: &str| topic.stored.copied_config(name);
+        if COMPACTION_KEYS.into_iter().all(|name| configs.get(name).map_or("", Str::as_str) == copied(name)) {
+            partition.set_compactable_end(end);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! Reads the committed keys of one partition from the copy and from the source, for `compare`.
+//!
+//! A comparison can take hours. So a failed read is repeated at the same offset, also at a new source leader.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hasher};
+use std::time::Duration;
+
+use batch::{BatchError, BatchView, Batches, DecompressionLimit, UnpackedRecords, walk_keys};
+use metadata::image::mirror::{TopicState, key, settings_resource};
+use replicas::partition::{Isolation, ReadRequest};
+use replicas::peers::Address;
+use tasks::Alarm;
+use tokio::time::Instant;
+use types::{LeaderEpoch, NO_EPOCH, Offset};
+use wire::{ApiKey, FetchRequest, fetch_request, fetch_response};
+
+use super::assign::leader_of;
+use super::copy::{Assigned, Stop, missed_tombstones};
+use super::fetcher::{exchange, max_bytes_by_rate, records_of};
+use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
+use super::view::ACTIVE;
+use super::{Mirrors, Running};
+
+const READ_BYTES: u32 = 1 << 20;
+/// The last version that names topics.
+const FETCH_VERSION: i16 = 12;
+const READ_COMMITTED: i8 = 1;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a fetch waits for a moment in which the fetchers do not use the byte rate.
+const MAX_YIELD: Duration = Duration::from_secs(5);
+/// After this time without progress, the other partitions are checked first.
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Copy,
+    Source,
+}
+
+/// A committed record with a key.
+#[derive(Clone, Copy)]
+pub(super) struct Keyed {
+    pub(super) offset: Offset,
+    pub(super) key_hash: u64,
+    pub(super) has_value: bool,
+    pub(super) is_transactional: bool,
+}
+
+/// A position in one side's log.
+pub(super) struct Reader {
+    side: Side,
+    records: VecDeque<Keyed>,
+    /// The offset of the next read.
+    next: Offset,
+}
+
+impl Reader {
+    pub(super) fn new(side: Side, next: Offset) -> Reader {
+        Reader { side, records: VecDeque::new(), next }
+    }
+
+    /// Removes the first record if it has this offset.
+    pub(super) fn take(&mut self, offset: Offset) -> bool {
+        self.records.front().is_some_and(|it| it.offset == offset) && self.records.pop_front().is_some()
+    }
+
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        self.records.drain(..self.records.partition_point(|it| it.offset < offset));
+        self.next = self.next.max(offset);
+    }
+
+    /// Adds the result of a `read_committed` read at `next`.
+    fn add(&mut self, bytes: &[u8], aborted: Vec<(i64, Offset)>) -> Result<(), Stop> {
+        match tasks::block_in_place(|| decode(bytes, aborted, self.next)) {
+            Ok((records, next)) if next > self.next => (self.records, self.next) = (records, next),
+            Ok(_) => return Err(retry(format!("a read at offset {} returned no batch", self.next))),
+            Err(error) => return Err(retry(format!("cannot decode the batches at offset {}: {error}", self.next))),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the committed records from an offset on, and the offset after the complete batches.
+fn decode(
+    bytes: &[u8],
+    mut aborted: Vec<(i64, Offset)>,
+    from: Offset,
+) -> Result<(VecDeque<Keyed>, Offset), BatchError> {
+    aborted.sort_by_key(|it| it.1);
+    let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+    let (mut buffer, mut records, mut next) = (UnpackedRecords::default(), VecDeque::new(), from);
+    for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+        let batch = batch?;
+        batch.check_crc()?;
+        next = batch.next_offset().max(next);
+        let limit = DecompressionLimit::for_stored(batch.bytes().len());
+        let upgraded = batch.upgraded(limit)?;
+        let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
+        while let Some((producer, _)) = aborted.next_if(|it| it.1 <= batch.last_offset()) {
+            aborting.insert(producer);
+        }
+        let is_transactional = batch.is_transactional();
+        if batch.is_control() {
+            aborting.remove(&batch.producer_id());
+        } else if batch.count() > 0 && !(is_transactional && aborting.contains(&batch.producer_id())) {
+            walk_keys(batch.header(), buffer.of(&batch, limit)?, |record, _| {
+                let (offset, has_value, mut hasher) = (record.offset, record.has_value, DefaultHasher::new());
+                if let Some(key) = record.key.filter(|_| offset >= from) {
+                    hasher.write(key);
+                    records.push_back(Keyed { offset, key_hash: hasher.finish(), has_value, is_transactional });
+                }
+            })?;
+        }
+    }
+    Ok((records, next))
+}
+
+fn retry(error: impl ToString) -> Stop {
+    Stop::Retry(error.to_string().into())
+}
+
+/// Both sides of a partition.
+pub(super) struct Logs<'a> {
+    mirrors: &'a Mirrors,
+    running: &'a Running,
+    source: &'a mut Source,
+    copy: &'a Assigned,
+    leader: (Address, LeaderEpoch),
+    source_start: Offset,
+}
+
+impl<'a> Logs<'a> {
+    pub(super) async fn open(
+        mirrors: &'a Mirrors,
+        running: &'a Running,
+        source: &'a mut Source,
+        copy: &'a Assigned,
+    ) -> Result<Logs<'a>, Stop> {
+        let leader = (source.any.clone(), NO_EPOCH);
+        let mut logs = Logs { mirrors, running, source, copy, leader, source_start: 0 };
+        logs.check_active()?;
+        logs.find_source().await?;
+        Ok(logs)
+    }
+
+    /// The reader's first record, if it is before `end`. Skips the offsets that retention has deleted on either side.
+    pub(super) async fn peek(&mut self, reader: &mut Reader, end: Offset) -> Result<Option<Keyed>, Stop> {
+        let mut failing_since = None;
+        while reader.records.is_empty() {
+            reader.skip_to(self.start());
+            if reader.next >= end {
+                break;
+            }
+            let (started, side) = (failing_since.take().unwrap_or_else(tasks::now), reader.side);
+            let read = if side == Side::Copy { self.read_copy(reader).await } else { self.read_source(reader).await };
+            failing_since = self.recover(read, started).await?.is_none().then_some(started);
+        }
+        Ok(reader.records.front().copied().filter(|it| it.offset < end))
+    }
+
+    pub(super) async fn pop(&mut self, reader: &mut Reader, end: Offset) -> Result<Option<Keyed>, Stop> {
+        Ok(self.peek(reader, end).await?.and_then(|_| reader.records.pop_front()))
+    }
+
+    /// Waits until the copy has a successor of each record that the source has compacted so far, unless it has missed a
+    /// tombstone. Returns the copy's last stable offset.
+    pub(super) async fn catch_up(&mut self) -> Result<Offset, Stop> {
+        let started = tasks::now();
+        loop {
+            let result = self.try_catch_up(started + STEP_TIMEOUT).await;
+            if let Some(stable) = self.recover(result, started).await? {
+                return Ok(stable);
+            }
+        }
+    }
+
+    async fn try_catch_up(&mut self, deadline: Instant) -> Result<Offset, Stop> {
+        let (partition, gaps) = (&self.copy.partition, self.copy.progress.lock().gaps.count);
+        let source = self.fetch(partition.log_end(), 0).await?;
+        // The high watermark of that response may be older than its last stable offset.
+        let end = self.source_offset(LATEST).await?.max(source.last_stable_offset);
+        while partition.high_watermark() < end {
+            self.check_active()?;
+            if tasks::now() > deadline {
+                return Err(retry("the copy has not caught up"));
+            }
+            tasks::sleep(POLL_INTERVAL).await;
+        }
+        // The successors of a new gap's records may be beyond that end offset.
+        if self.copy.progress.lock().gaps.count != gaps {
+            return Err(retry("the source still compacts records before they are copied"));
+        }
+        // Unlike `last_stable_offset`, a read cannot see the new high watermark with an older last stable offset.
+        let read = partition.log().read(partition.log_end(), 0, false, storage::Isolation::LastStable);
+        let stable = read.map_err(retry)?.last_stable_offset;
+        self.check_active()?;
+        if (source.log_start_offset..source.last_stable_offset).contains(&stable) {
+            return Err(missed_tombstones(&format!("only the source has ended the transaction at offset {stable}")));
+        }
+        Ok(stable)
+    }
+
+    fn start(&self) -> Offset {
+        self.source_start.max(self.copy.partition.log_start())
+    }
+
+    /// Handles the result of a step that was first tried at `started`. Returns `None` if it must be repeated.
+    async fn recover<T>(&mut self, result: Result<T, Stop>, started: Instant) -> Result<Option<T>, Stop> {
+        self.check_active()?;
+        let elapsed = tasks::now() - started;
+        self.copy.progress.lock().gaps.error = match &result {
+            Err(Stop::Retry(error)) if elapsed > REQUEST_TIMEOUT => Some(error.clone()),
+            _ => None,
+        };
+        if !matches!(result, Err(Stop::Retry(_))) || elapsed > STEP_TIMEOUT {
+            return result.map(Some);
+        }
+        tasks::sleep(elapsed.clamp(POLL_INTERVAL, MAX_BACKOFF)).await;
+        match self.find_source().await {
+            Err(stop @ Stop::Fail(_)) => Err(stop),
+            _ => Ok(None),
+        }
+    }
+
+    fn check_active(&self) -> Result<(), Stop> {
+        let (image, resource) = (self.mirrors.image(), settings_resource(&self.running.name));
+        let is_active = image.config(&resource, key::STATE).is_some_and(|it| it.as_str() == ACTIVE)
+            && image.mirrored_topic(&self.copy.key.0).is_some_and(|it| it.state() == TopicState::Mirroring)
+            && self.copy.partition.check_leader(self.copy.epoch).is_ok();
+        if is_active { Ok(()) } else { Err(retry("a pause or a change of leader has interrupted the check")) }
+    }
+
+    async fn find_source(&mut self) -> Result<(), Stop> {
+        let mut topics = self.source.metadata(Some(std::slice::from_ref(&self.copy.key.0))).await?;
+        topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
+        self.leader = leader_of(self.copy, self.source, &topics)?;
+        self.source_start = self.source_offset(EARLIEST).await?.max(self.source_start);
+        Ok(())
+    }
+
+    async fn source_offset(&mut self, timestamp: i64) -> Result<Offset, Stop> {
+        let partitions = [(self.copy.key.clone(), self.leader.1)];
+        let mut offsets = self.source.list_offsets(&self.leader.0, &partitions, timestamp).await?;
+        offsets.remove(&self.copy.key).ok_or_else(|| retry("the source did not return its offsets"))
+    }
+
+    /// Counts fetched bytes against `bytes.per.second`. Returns the time until the earlier ones are paid for.
+    fn charge(&self, bytes: usize) -> Duration {
+        match self.source.settings.bytes_per_second {
+            0 => Duration::ZERO,
+            rate => self.running.pace.reserve(bytes as u64, rate as f64, self.mirrors.parts.logs.clock.monotonic()),
+        }
+    }
+
+    async fn read_source(&mut self, reader: &mut Reader) -> Result<(), Stop> {
+        // The fetchers come first, because their lag causes further gaps.
+        let deadline = tasks::now() + MAX_YIELD;
+        while tasks::now() < deadline
+            && let owed = self.charge(0)
+            && owed > POLL_INTERVAL
+        {
+            tasks::sleep(owed).await;
+        }
+        let max_bytes = max_bytes_by_rate(&self.source.settings).clamp(1, READ_BYTES.into());
+        let fetched = self.fetch(reader.next, max_bytes as i32).await?;
+        let aborted = fetched.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset));
+        reader.add(records_of(&fetched), aborted.collect())
+    }
+
+    /// With a limit of zero, the source responds at once.
+    async fn fetch(&mut self, offset: Offset, max_bytes: i32) -> Result<fetch_response::Partition, Stop> {
+        let ((address, epoch), (topic, partition)) = (self.leader.clone(), self.copy.key.clone());
+        let partitions = vec![fetch_request::Partition {
+            partition,
+            current_leader_epoch: epoch,
+            fetch_offset: offset,
+            partition_max_bytes: max_bytes,
+            ..Default::default()
+        }];
+        let request = FetchRequest {
+            max_wait_ms: if max_bytes == 0 { 0 } else { REQUEST_TIMEOUT.as_millis() as i32 / 2 },
+            min_bytes: 1,
+            isolation_level: READ_COMMITTED,
+            topics: vec![fetch_request::Topic { topic, partitions, ..Default::default() }],
+            ..Default::default()
+        };
+        let (mut connection, failure) = (self.source.connect(&address).await?, |it| source::failure(&address, &it));
+        let version = connection.version(ApiKey::Fetch).map_err(failure)?.min(FETCH_VERSION);
+        let response = exchange(&mut connection, version, &request, &Alarm::default()).await.map_err(failure)?;
+        self.source.release(&address, connection);
+        source::check(response.error_code, "Read on the topic")?;
+        tasks::sleep(tasks::millis(response.throttle_time_ms)).await;
+        let fetched = response.responses.into_iter().flat_map(|it| it.partitions).next();
+        let fetched = fetched.ok_or_else(|| retry("the source has throttled the fetch"))?;
+        source::check(fetched.error_code, "Read on the topic")?;
+        self.charge(records_of(&fetched).len());
+        Ok(fetched)
+    }
+
+    async fn read_copy(&mut self, reader: &mut Reader) -> Result<(), Stop> {
+        let (partition, from, deadline) = (&self.copy.partition, reader.next, tasks::now() + REQUEST_TIMEOUT);
+        let request = ReadRequest {
+            offset: from,
+            max_bytes: READ_BYTES,
+            at_least_one: true,
+            isolation: Isolation::Committed,
+            current_leader_epoch: self.copy.epoch,
+            last_fetched_epoch: NO_EPOCH,
+            allows_follower: false,
+            is_estimate: false,
+        };
+        // Lets a shutdown cancel a long scan.
+        tasks::sleep(Duration::from_millis(1)).await;
+        let (slice, aborted) = loop {
+            let was_remote = partition.is_remote(from);
+            let read = partition.read(&request).map_err(|error| retry(format!("cannot read the copy: {error:?}")))?;
+            match read.slice {
+                Some(slice) => break (slice, read.aborted.unwrap_or_default()),
+                None if !was_remote && !partition.is_remote(from) && from < read.last_stable_offset => {
+                    reader.next = read.last_stable_offset;
+                    return Ok(());
+                }
+                None if tasks::now() > deadline => return Err(retry(format!("cannot read the copy at offset {from}"))),
+                None => tasks::sleep(POLL_INTERVAL).await,
+            }
+        };
+        reader.add(&tasks::block_in_place(|| slice.read()).map_err(retry)?, aborted)
+    }
+}

@@ -1,0 +1,126 @@
+//! Finds tombstones and transaction markers that the source removed before they were copied.
+//!
+//! The committed records of both sides are merged by offset. Each side compacts at its own time, so a record that only
+//! one has proves nothing if the copy has a later record with its key. Otherwise:
+//!
+//! - A value that only the copy has was deleted or aborted at the source.
+//! - A tombstone that only one side has is harmless, unless the other side still has the value before it. The copy has
+//!   then missed the tombstone, or the marker that aborted it.
+
+use std::collections::BTreeMap;
+
+use types::{NO_OFFSET, Offset};
+
+use super::committed::{Logs, Reader, Side};
+use super::copy::{Assigned, Stop, missed_tombstones};
+use super::source::Source;
+use super::{Mirrors, Running};
+
+/// The memory for one suspect, with the overhead of the map.
+const SUSPECT_BYTES: usize = 64;
+
+/// A key that may have a value on only one side. An offset that is not known is -1.
+struct Suspect {
+    side: Side,
+    value: Offset,
+    /// On the other side.
+    tombstone: Offset,
+}
+
+struct Comparison<'a> {
+    logs: Logs<'a>,
+    /// By the hash of the key.
+    suspects: BTreeMap<u64, Suspect>,
+}
+
+/// More suspects take further passes over the copy.
+fn max_suspects(mirrors: &Mirrors) -> usize {
+    let bytes = mirrors.parts.logs.settings.get_long("vltava.mirror.memory.bytes") as usize / 2;
+    if tasks::is_simulated() { 2 } else { bytes / mirrors.running.lock().len().max(1) / SUSPECT_BYTES }
+}
+
+/// Returns the offset before which the copy's gaps are harmless.
+pub(super) async fn run(
+    mirrors: &Mirrors,
+    running: &Running,
+    source: &mut Source,
+    copy: &Assigned,
+) -> Result<Offset, Stop> {
+    let (end, limit) = (copy.partition.log_end(), max_suspects(mirrors));
+    let mut logs = Logs::open(mirrors, running, source, copy).await?;
+    // The source does not compact past the start of an open transaction.
+    let until = end.min(logs.catch_up().await?);
+    let mut comparison = Comparison { logs, suspects: BTreeMap::new() };
+    let (mut own, mut other) = (Reader::new(Side::Copy, 0), Reader::new(Side::Source, 0));
+    loop {
+        let next = [comparison.logs.peek(&mut own, until).await?, comparison.logs.peek(&mut other, until).await?];
+        let Some(record) = next.into_iter().flatten().min_by_key(|it| it.offset) else { break };
+        let (offset, key, suspects) = (record.offset, record.key_hash, &mut comparison.suspects);
+        let deleted = |side| Suspect { side, value: NO_OFFSET, tombstone: offset };
+        match (own.take(offset), other.take(offset)) {
+            (true, false) if record.has_value => {
+                suspects.insert(key, Suspect { side: Side::Copy, value: offset, tombstone: NO_OFFSET })
+            }
+            (true, false) if record.is_transactional => suspects.insert(key, deleted(Side::Source)),
+            (true, _) => suspects.remove(&key),
+            (false, _) if record.has_value => None,
+            (false, _) => suspects.insert(key, deleted(Side::Copy)),
+        };
+        if suspects.len() >= limit {
+            comparison.reduce_to(limit / 2, offset + 1).await?;
+        }
+    }
+    comparison.reduce_to(0, until).await.map(|()| end)
+}
+
+impl Comparison<'_> {
+    /// Clears suspects until at most `count` are left, or fails. All are from before the offset `next`.
+    async fn reduce_to(&mut self, count: usize, next: Offset) -> Result<(), Stop> {
+        if self.suspects.is_empty() {
+            return Ok(());
+        }
+        let (end, mut reader) = (self.logs.catch_up().await?, Reader::new(Side::Copy, next));
+        while !self.suspects.is_empty()
+            && let Some(record) = self.logs.pop(&mut reader, end).await?
+        {
+            self.suspects.remove(&record.key_hash);
+        }
+        for side in [Side::Copy, Side::Source] {
+            if self.suspects.len() > count {
+                self.find_values(side).await?;
+                self.check_values(side).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds this side's values that the other side's tombstones have deleted.
+    async fn find_values(&mut self, side: Side) -> Result<(), Stop> {
+        let end = self.suspects.values().filter(|it| it.side == side).map(|it| it.tombstone + 1).max().unwrap_or(0);
+        let mut reader = Reader::new(side, 0);
+        while let Some(record) = self.logs.pop(&mut reader, end).await? {
+            let suspect = self.suspects.get_mut(&record.key_hash);
+            if let Some(suspect) = suspect.filter(|it| it.side == side && record.offset <= it.tombstone) {
+                suspect.value = if record.has_value { record.offset } else { NO_OFFSET };
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the values again, because compaction may have removed one and its tombstone between the reads of the two.
+    async fn check_values(&mut self, side: Side) -> Result<(), Stop> {
+        let mut offsets = Vec::from_iter(self.suspects.values().filter(|it| it.side == side).map(|it| it.value));
+        offsets.sort_unstable();
+        let mut reader = Reader::new(side, 0);
+        for offset in offsets {
+            reader.skip_to(offset);
+            if self.logs.peek(&mut reader, offset + 1).await?.is_some() {
+                let other = if side == Side::Copy { "source" } else { "copy" };
+                let cause = format!("only the {other} has deleted the key of the record at offset {offset}");
+                return Err(missed_tombstones(&cause));
+            }
+        }
+        self.suspects.retain(|_, it| it.side != side);
+        Ok(())
+    }
+}

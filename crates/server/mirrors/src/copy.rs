@@ -1,0 +1,442 @@
+//! The copy of one partition: whether fetched batches continue it, and how far it lags.
+//!
+//! After every interruption the last copied batch is fetched again and compared. That finds a divergence also at a
+//! source that reports neither topic ids nor diverging epochs.
+
+use std::sync::Arc;
+
+use batch::{BatchError, Batches, Header};
+use bytes::Bytes;
+use metadata::Refusal;
+use metadata::image::mirror::{MirroredTopic, key};
+use replicas::directories::Directories;
+use replicas::partition::{Partition, SourceBatches, Topic};
+use replication::Position;
+use tokio::time::Instant;
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, TimestampMs, Uuid};
+use wire::{Records, fetch_response, metadata_response};
+
+use super::gaps::{self, Gaps};
+use super::settings::MirrorSettings;
+use super::{Key, SharedProgress, source, tombstones};
+
+/// An idle partition is confirmed about once a second. Within this time it has no lag.
+const FRESH_MS: i64 = 3_000;
+const REMEDY: &str = "keep the copy with `vltava mirrors failover --topics`, or delete the topic here to copy it again";
+
+/// Why a partition makes no progress.
+#[derive(Debug)]
+pub(super) enum Stop {
+    Retry(Str),
+    /// The topic fails.
+    Fail(Str),
+}
+
+impl From<Refusal> for Stop {
+    fn from(error: Refusal) -> Stop {
+        Stop::Retry(error.message)
+    }
+}
+
+fn fail(cause: String) -> Stop {
+    Stop::Fail(format!("{cause}: {REMEDY}").into())
+}
+
+pub(super) fn missed_tombstones(cause: &str) -> Stop {
+    let message = format!(
+        "{cause}, so compaction may have removed tombstones or transaction markers: delete the topic here to copy it \
+         again, or set compaction.gaps.allowed=true and run `vltava mirrors resume`"
+    );
+    Stop::Fail(message.into())
+}
+
+/// Checks that the source has the topic that was copied so far.
+pub(super) fn check_identity(
+    topic: Option<&metadata_response::Topic>,
+    id: Uuid,
+) -> Result<&metadata_response::Topic, Stop> {
+    let Some(topic) = topic.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
+        let message =
+            "the source does not have the topic: keep the copy with `vltava mirrors failover --topics`, or delete it";
+        return Err(Stop::Retry(message.into()));
+    };
+    source::check(topic.error_code, "Read on the topic")?;
+    if !id.is_zero() && !topic.topic_id.is_zero() && topic.topic_id != id {
+        return Err(fail(format!("the source topic was recreated (its id changed from {id} to {})", topic.topic_id)));
+    }
+    Ok(topic)
+}
+
+/// What a leader knows about its copy.
+#[derive(Debug)]
+pub(super) struct Progress {
+    /// The source's high watermark, and when it last moved.
+    pub(super) source_end: Offset,
+    pub(super) moved_at: Instant,
+    /// See [`key::COMPLETE_MS`].
+    pub(super) complete_ms: TimestampMs,
+    /// The copy has all that the source had at this time.
+    caught_up_ms: Option<TimestampMs>,
+    /// The timestamp of the last batch, which stands in for that before the copy has caught up.
+    newest_ms: TimestampMs,
+    /// A high watermark that the copy has not reached yet, with its time.
+    pending: Option<(Offset, TimestampMs)>,
+    /// Set until a new or marked copy has caught up: the batches from this offset on were requested at this time or later.
+    first_copy: Option<(Offset, TimestampMs)>,
+    /// See [`key::STARTED`].
+    has_started: bool,
+    pub(super) error: Str,
+    pub(super) has_failed: bool,
+    /// See [`key::DIVERGED_AT`].
+    pub(super) diverged_at: Offset,
+    /// See [`key::RESUMED`].
+    resumed: i64,
+    pub(super) gaps: Gaps,
+}
+
+impl Progress {
+    pub(super) fn new(stored: &MirroredTopic, partition: i32) -> Progress {
+        Progress {
+            source_end: NO_OFFSET,
+            moved_at: tasks::now(),
+            complete_ms: stored.number(key::COMPLETE_MS),
+            caught_up_ms: None,
+            newest_ms: -1,
+            pending: None,
+            first_copy: gaps::is_marked(stored, partition).then(|| (0, stored.number(key::COMPLETE_MS))),
+            has_started: i64::from(partition) < stored.number(key::STARTED),
+            error: Str::EMPTY,
+            has_failed: false,
+            diverged_at: NO_OFFSET,
+            resumed: stored.number(key::RESUMED),
+            gaps: Gaps::default(),
+        }
+    }
+
+    /// Whether the topic has been resumed since this progress was created. Its failure then no longer counts.
+    pub(super) fn is_outdated(&self, stored: &MirroredTopic) -> bool {
+        self.resumed != stored.number(key::RESUMED)
+    }
+
+    pub(super) fn resume(&self, stored: &MirroredTopic, partition: i32) -> Progress {
+        Progress { complete_ms: self.complete_ms, has_started: self.has_started, ..Progress::new(stored, partition) }
+    }
+
+    /// Whether the copy runs, and has caught up since its last gap.
+    pub(super) fn has_passed_gaps(&self) -> bool {
+        self.error.is_empty() && self.caught_up_ms >= Some(self.gaps.seen_ms)
+    }
+
+    /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It cannot
+    /// find every missed marker, so the time still counts from the fetch of the oldest open transaction.
+    fn advance_first_copy(&mut self, open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
+        let Some((offset, since_ms)) = self.first_copy else { return };
+        if open.is_none_or(|start| start >= offset) {
+            self.complete_ms = self.complete_ms.max(if open.is_some() { since_ms } else { sent_ms });
+            self.first_copy = Some((end, sent_ms));
+        }
+    }
+
+    fn observe(&mut self, source_end: Offset, log_end: Offset, at_ms: TimestampMs) {
+        if std::mem::replace(&mut self.source_end, source_end) != source_end {
+            self.moved_at = tasks::now();
+        }
+        let reached = self.pending.take_if(|(end, _)| *end <= log_end).map(|(_, at_ms)| at_ms);
+        if let Some(at_ms) = (log_end >= source_end).then_some(at_ms).or(reached) {
+            (self.caught_up_ms, self.has_started) = (Some(at_ms), true);
+            if log_end >= source_end || self.first_copy.is_none() {
+                (self.complete_ms, self.first_copy) = (at_ms, None);
+            }
+        }
+        self.pending.get_or_insert((source_end, at_ms));
+        if !self.has_failed {
+            self.error = Str::EMPTY;
+        }
+    }
+
+    /// The age of the oldest record that the copy may lack; -1 if it is not known.
+    pub(super) fn lag_ms(&self, log_end: Offset, now_ms: TimestampMs) -> i64 {
+        match self.caught_up_ms.unwrap_or(self.newest_ms) {
+            ..0 => -1,
+            since if now_ms - since < FRESH_MS && log_end == self.source_end && self.error.is_empty() => 0,
+            since => (now_ms - since).max(0),
+        }
+    }
+}
+
+/// A partition for a fetcher.
+#[derive(Clone)]
+pub(super) struct Assigned {
+    pub(super) key: Key,
+    pub(super) partition: Arc<Partition>,
+    pub(super) topic: Arc<Topic>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) source_epoch: LeaderEpoch,
+    pub(super) first_local_epoch: LeaderEpoch,
+    pub(super) source_topic_id: Uuid,
+    /// The source's `delete.retention.ms`, if it compacts the topic.
+    pub(super) tombstone_ms: Option<i64>,
+    pub(super) progress: SharedProgress,
+}
+
+impl PartialEq for Assigned {
+    fn eq(&self, other: &Assigned) -> bool {
+        let numbers = |it: &Assigned| (it.epoch, it.source_epoch, it.first_local_epoch, it.tombstone_ms);
+        Arc::ptr_eq(&self.progress, &other.progress) && numbers(self) == numbers(other)
+    }
+}
+
+impl Assigned {
+    pub(super) fn new(
+        key: Key,
+        partition: Arc<Partition>,
+        topic: Arc<Topic>,
+        epoch: LeaderEpoch,
+        stored: &MirroredTopic,
+        progress: SharedProgress,
+    ) -> Assigned {
+        let (first_local_epoch, source_topic_id) = (stored.first_local_epoch(), stored.source_topic_id());
+        let (source_epoch, tombstone_ms) = (NO_EPOCH, tombstones::retention_ms(stored));
+        Assigned {
+            key,
+            partition,
+            topic,
+            epoch,
+            source_epoch,
+            first_local_epoch,
+            source_topic_id,
+            tombstone_ms,
+            progress,
+        }
+    }
+
+    pub(super) fn note(&self, stop: &Stop) {
+        let (mut progress, Stop::Retry(error) | Stop::Fail(error)) = (self.progress.lock(), stop);
+        if !progress.has_failed {
+            (progress.error, progress.has_failed) = (error.clone(), matches!(stop, Stop::Fail(_)));
+        }
+    }
+}
+
+/// A fetcher's position in one partition.
+pub(super) struct Cursor {
+    pub(super) assigned: Assigned,
+    /// The log end offset after this fetcher's last append.
+    end: Offset,
+    /// The last copied batch, until the source has shown the same.
+    unverified: Option<Header>,
+    /// The source's log start offset, while the copy continues exactly there.
+    starts_at: Option<Offset>,
+    /// The source's log start offset and high watermark in the last response, if that had no error.
+    confirmed: Option<(Offset, Offset)>,
+    /// The next batches have a gap, and wait for [`super::gaps::mark`].
+    pub(super) needs_mark: bool,
+}
+
+/// What the cursors use of their fetcher.
+pub(super) struct Round<'a> {
+    pub(super) settings: &'a MirrorSettings,
+    pub(super) directories: &'a Directories,
+    /// When the request was sent.
+    pub(super) sent_ms: TimestampMs,
+}
+
+impl Cursor {
+    pub(super) fn new(assigned: Assigned) -> Cursor {
+        Cursor { assigned, end: 0, unverified: None, starts_at: None, confirmed: None, needs_mark: false }
+    }
+
+    /// Continues at the log end, and compares the last batch first.
+    pub(super) fn reset(&mut self) {
+        let partition = &self.assigned.partition;
+        (self.end, self.starts_at, self.confirmed) = (partition.log_end(), None, None);
+        self.unverified = tasks::block_in_place(|| partition.last_header());
+        self.assigned.progress.lock().newest_ms = self.unverified.map_or(-1, |last| last.max_timestamp());
+    }
+
+    pub(super) fn position(&self) -> Position {
+        let last_epoch =
+            self.assigned.partition.log().latest_epoch().filter(|_| self.starts_at.is_none() && self.end > 0);
+        Position {
+            leader_epoch: self.assigned.source_epoch,
+            fetch_offset: self.starts_at.unwrap_or(self.end - Offset::from(self.unverified.is_some())),
+            last_fetched_epoch: last_epoch.unwrap_or(NO_EPOCH),
+            log_start: NO_OFFSET,
+        }
+    }
+
+    /// Has no record been copied yet?
+    fn is_new(&self) -> bool {
+        let log = self.assigned.partition.log();
+        self.end == 0 || (log.latest_epoch().is_none() && log.size() == 0)
+    }
+
+    /// Without a diverging epoch, any record may differ.
+    fn diverged(&self, detail: String) -> Stop {
+        self.diverged_at(self.assigned.partition.log_start(), detail)
+    }
+
+    fn diverged_at(&self, offset: Offset, detail: String) -> Stop {
+        self.assigned.progress.lock().diverged_at = offset;
+        fail(format!("the source has diverged from the copy, which ends at offset {} ({detail})", self.end))
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE, given the source's offsets.
+    pub(super) fn move_into_range(&mut self, start: Offset, end: Offset) -> Result<(), Stop> {
+        self.confirmed = None;
+        if self.end > end {
+            Err(self.diverged(format!("the source ends at {end}")))
+        } else if self.end < start && (!self.is_new() || self.assigned.progress.lock().has_started) {
+            Err(fail(format!("the source deleted offsets {} to {} before they were copied", self.end, start - 1)))
+        } else if self.end <= start && self.starts_at != Some(start) {
+            (self.starts_at, self.unverified) = (Some(start), None);
+            Ok(())
+        } else {
+            Err(Stop::Retry(
+                format!("the source returned OFFSET_OUT_OF_RANGE for offset {}; if that persists, {REMEDY}", self.end)
+                    .into(),
+            ))
+        }
+    }
+
+    /// Appends the new batches of a response. Returns their size.
+    pub(super) fn apply(&mut self, round: &Round<'_>, fetched: &fetch_response::Partition) -> Result<usize, Stop> {
+        source::check(fetched.error_code, "Read on the topic")?;
+        let diverging = &fetched.diverging_epoch;
+        if diverging.end_offset >= 0 {
+            let detail = format!("its leader epoch {} ends at {}", diverging.epoch, diverging.end_offset);
+            return Err(match self.assigned.partition.log().epoch_end_offset(diverging.epoch) {
+                Ok(own) if own.epoch == diverging.epoch && own.end_offset >= 0 => {
+                    self.diverged_at(own.end_offset.min(diverging.end_offset), detail)
+                }
+                _ => self.diverged(detail),
+            });
+        }
+        let records = match &fetched.records {
+            Some(Records::Bytes(records)) => records.clone(),
+            _ => Bytes::new(),
+        };
+        let (batches, count) = self.select(round, records)?;
+        if fetched.high_watermark < self.end {
+            let (own, source) = (self.end, fetched.high_watermark);
+            return Err(Stop::Retry(
+                format!("the source ends at offset {source} and the copy at {own}; if that persists, {REMEDY}").into(),
+            ));
+        }
+        if !batches.records.is_empty() || batches.restart_at.is_some() {
+            self.append(round, &batches)?;
+            let counts = self.assigned.topic.counts();
+            counts.messages_in.add(count);
+            counts.bytes_in.add(batches.records.len() as u64);
+        }
+        self.confirmed = self.unverified.is_none().then_some((fetched.log_start_offset, fetched.high_watermark));
+        self.confirm(round);
+        Ok(batches.records.len())
+    }
+
+    /// The batches that continue the copy, and the number of their records.
+    fn select(&mut self, round: &Round<'_>, records: Bytes) -> Result<(SourceBatches, u64), Stop> {
+        let (is_new, mut bytes, mut count, mut has_gap, mut newest_ms) = (self.is_new(), 0..0, 0, false, None);
+        let mut start = self.starts_at.unwrap_or(self.end);
+        let mut next = start;
+        for batch in Batches::stored(&records) {
+            let (header, size) = match batch {
+                Ok(batch) => (*batch.header(), batch.bytes().len()),
+                Err(BatchError::Incomplete { .. }) => break,
+                Err(error) => {
+                    return Err(Stop::Retry(
+                        format!("the source sent a corrupt batch at offset {next}: {error}").into(),
+                    ));
+                }
+            };
+            // Some sources start their response before the batch that has the fetch offset.
+            if bytes.is_empty() && header.next_offset() <= next {
+                let own = self.unverified.take_if(|_| header.next_offset() == next);
+                if own.is_some_and(|own| !self.is_same(&own, &header)) {
+                    return Err(self.diverged("the last batches differ".to_owned()));
+                }
+                bytes = bytes.end + size..bytes.end + size;
+                continue;
+            }
+            if header.base_offset() < next {
+                // DeleteRecords can leave the source's log start offset inside a batch.
+                if !is_new || !bytes.is_empty() || header.base_offset() < 0 {
+                    return Err(self.diverged(format!("a batch starts at {}", header.base_offset())));
+                }
+                start = header.base_offset();
+            }
+            if header.leader_epoch() >= self.assigned.first_local_epoch {
+                if bytes.is_empty() {
+                    return Err(Stop::Retry("waiting for a leader epoch above the source's".into()));
+                }
+                break;
+            }
+            // Compaction may have removed the batch that was to be compared.
+            self.unverified = None;
+            has_gap |= header.base_offset() > next || header.count() <= header.last_offset_delta();
+            (next, newest_ms) = (header.next_offset(), Some(header.max_timestamp()));
+            bytes.end += size;
+            count += header.count().max(0) as u64;
+        }
+        self.note_first_copy(round, is_new);
+        let mut progress = self.assigned.progress.lock();
+        let is_late = self.assigned.tombstone_ms.is_some_and(|kept| round.sent_ms - progress.complete_ms > kept);
+        if has_gap && !is_new && !round.settings.allows_compaction_gaps {
+            if is_late {
+                return Err(missed_tombstones("the copy was behind for longer than the source's delete.retention.ms"));
+            }
+            if !progress.gaps.admit(self.assigned.epoch, next, round.sent_ms) {
+                (self.needs_mark, bytes, next, count, newest_ms) = (true, 0..0, start, 0, None);
+            }
+        }
+        progress.newest_ms = newest_ms.unwrap_or(progress.newest_ms);
+        let restart_at = Some(start).filter(|start| *start != self.end);
+        Ok((SourceBatches { records: records.slice(bytes), from: self.end, to: next, restart_at, log_start: 0 }, count))
+    }
+
+    fn note_first_copy(&self, round: &Round<'_>, is_new: bool) {
+        let Assigned { partition, progress, tombstone_ms, .. } = &self.assigned;
+        if is_new {
+            let mut progress = progress.lock();
+            (progress.complete_ms, progress.first_copy) = (round.sent_ms, Some((0, round.sent_ms)));
+        } else if !round.settings.follows_log_start && partition.log().options().delete {
+            // The comparison cannot check the values before the source's log start offset.
+            progress.lock().first_copy = None;
+        } else if tombstone_ms.is_some() && progress.lock().first_copy.is_some() {
+            let Ok(producers) = partition.log().active_producers() else { return };
+            let open = producers.iter().filter_map(|it| it.transaction_start).min();
+            progress.lock().advance_first_copy(open, self.end, round.sent_ms);
+        }
+    }
+
+    /// Compaction changes a batch's records, but not its offsets, leader epoch and producer.
+    fn is_same(&self, own: &Header, source: &Header) -> bool {
+        let identity = |it: &Header| (it.base_offset(), it.leader_epoch(), it.producer_id(), it.base_sequence());
+        let is_compacted = self.assigned.tombstone_ms.is_some() || self.assigned.partition.log().options().compact;
+        own.is_legacy() || (identity(own) == identity(source) && (is_compacted || own.crc() == source.crc()))
+    }
+
+    fn append(&mut self, round: &Round<'_>, batches: &SourceBatches) -> Result<(), Stop> {
+        let Assigned { partition, epoch, .. } = &self.assigned;
+        let directory =
+            round.directories.at(partition.directory()).ok_or_else(|| Stop::Retry("the log is offline".into()))?;
+        let appended = partition.append_mirrored(*epoch, directory, batches);
+        appended.map_err(|error| Stop::Retry(format!("cannot append the source's batches: {error}").into()))?;
+        self.end = batches.to;
+        self.starts_at.take_if(|_| !batches.records.is_empty());
+        Ok(())
+    }
+
+    /// The source's last offsets still hold: a fetch session leaves out the partitions that have not changed.
+    pub(super) fn confirm(&mut self, round: &Round<'_>) {
+        let Some((log_start, source_end)) = self.confirmed else { return };
+        self.assigned.progress.lock().observe(source_end, self.end, round.sent_ms);
+        let partition = &self.assigned.partition;
+        partition.set_source_start(log_start);
+        if round.settings.follows_log_start && log_start.min(partition.high_watermark()) > partition.log_start() {
+            let (from, to) = (self.end, self.end);
+            // The next round tries again.
+            let _ = self.append(round, &SourceBatches { records: Bytes::new(), from, to, restart_at: None, log_start });
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Adds existing topics to a mirror: empty ones, and those from which the source's topics were mirrored earlier. The
+//! source has recorded where its copy ended. The records after that offset are truncated here, if the request allows it.
+
+use std::collections::BTreeMap;
+
+use metadata::ConfigResource;
+use metadata::image::mirror::{TopicState, key};
+use types::{ErrorCode, Offset, Str};
+use wire::mirror_response::{Mirror, Topic as Described};
+use wire::mirror_update::Topic as TopicUpdate;
+use wire::mirrors::Tagged;
+use wire::{DescribeActivityRequest, MirrorRequest, MirrorResponse};
+
+use super::describe::describe_topic;
+use super::gather::{Gathered, task};
+use super::local::STATUS;
+use super::source::{EARLIEST, Source, SourceTopics};
+use super::topics::Plan;
+use super::view::{LocalTopic, View, entry, offset_entries};
+use super::{Key, Mirrors, Result};
+
+impl Mirrors {
+    /// The stopped topics that were mirrored from this cluster id.
+    pub(super) fn origins(&self, cluster_id: &str) -> Mirror {
+        let image = self.image();
+        let stopped = image
+            .mirrored_topics()
+            .filter(|(_, it)| it.state() == TopicState::Stopped && it.text(key::SOURCE_CLUSTER) == cluster_id);
+        let topics = stopped.map(|(topic, stored)| {
+            describe_topic(&LocalTopic { image: topic.clone(), stored }, "", &Gathered::default())
+        });
+        Mirror { topics: topics.collect(), ..Mirror::default() }
+    }
+
+    /// Turns the plan's conflicts into updates or problems. Returns the number of offsets to truncate, by topic.
+    pub(super) async fn adopt(
+        &self,
+        source: &mut Source,
+        view: &View,
+        plan: &mut Plan,
+        topics: &SourceTopics,
+        source_ends: &BTreeMap<Key, Offset>,
+        truncates: bool,
+    ) -> Result<BTreeMap<Str, i64>> {
+        let names = plan.conflicts.iter().map(|it| it.name.clone()).collect();
+        // This also shows that every broker supports mirrors.
+        let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
+        let origins = if plan.conflicts.is_empty() { Vec::new() } else { self.read_origins(source).await? };
+        let starts = if origins.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
+        let mut truncated = BTreeMap::new();
+        for mut update in std::mem::take(&mut plan.conflicts) {
+            let origin = origins.iter().find(|it| it.name == update.name && it.source_topic_id == update.topic_id);
+            let mut copied = origin.iter().flat_map(|it| &it.partitions);
+            if copied.any(|it| source_ends.get(&(update.name.clone(), it.partition_index)) < Some(&it.end_offset)) {
+                plan.add_problem(
+                    &update.name,
+                    "the source does not serve all that it had copied: run `vltava cluster health` there",
+                );
+                continue;
+            }
+            let (name, follows) = (update.name.clone(), source.settings.follows_log_start);
+            let partitions = || origin.iter().flat_map(|it| &it.partitions);
+            let only_here = partitions().filter(|_| follows).filter_map(|it| {
+                let key = (name.clone(), it.partition_index);
+                let start = starts.get(&key).map_or(it.end_offset, |start| it.end_offset.min(*start));
+                Some((start - status.leaders.get(&key)?.log_start_offset).max(0))
+            });
+            let only_here: i64 = only_here.sum();
+            let checked =
+                origin.map_or(Ok(()), |_| check_history(&self.options_of(view, &name), &update, follows, only_here));
+            match checked.and_then(|()| self.rewind(view, &mut update, origin, &status, truncates)) {
+                Ok(count) => {
+                    if only_here > 0 {
+                        let note = format!(
+                            "the source has deleted {only_here} old records of {name}; they are deleted here too, unless log.start.follow=false"
+                        );
+                        plan.notes.push(note.into());
+                    }
+                    if count > 0 && partitions().any(|it| it.aborted_transactions > 0) {
+                        let note = format!(
+                            "the failover aborted transactions in {name} that may have committed here; their records are saved, and then aborted here too"
+                        );
+                        plan.notes.push(note.into());
+                    }
+                    truncated.insert(update.name.clone(), count);
+                    plan.updates.push(update);
+                }
+                Err(problem) => plan.add_problem(&update.name, &problem),
+            }
+        }
+        Ok(truncated)
+    }
+
+    async fn read_origins(&self, source: &mut Source) -> Result<Vec<Described>> {
+        let request =
+            MirrorRequest { action: "origins".into(), name: self.parts.cluster_id.clone(), ..Default::default() };
+        let request = DescribeActivityRequest { unknown_tags: request.to_tags(), ..Default::default() };
+        match source.ask(&source.any.clone(), &request).await {
+            Ok(response) => {
+                let mirrors = MirrorResponse::from_tags(&response.unknown_tags).unwrap_or_default().mirrors;
+                Ok(mirrors.into_iter().flat_map(|it| it.topics).collect())
+            }
+            Err(error) if error.code == ErrorCode::UnsupportedVersion => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn options_of(&self, view: &View, topic: &str) -> config::TopicOptions {
+        let (logs, set) =
+            (&self.parts.logs, replicas::live_config::set_for(&view.image, &ConfigResource::topic(topic)));
+        let live = replicas::live_config::LiveConfig::of(&view.image, logs.node);
+        config::TopicOptions::resolve(&set, |name| live.layers(&logs.settings).value(name))
+    }
+
+    fn rewind(
+        &self,
+        view: &View,
+        update: &mut TopicUpdate,
+        origin: Option<&Described>,
+        status: &Gathered,
+        truncates: bool,
+    ) -> std::result::Result<i64, String> {
+        const REMEDY: &str = "delete it, or add it to topics.exclude";
+        let count = view.image.topic(&update.name).map_or(0, |it| it.partitions.len());
+        if count as i32 > update.partition_count {
+            return Err(format!("it exists here with more partitions than at the source: {REMEDY}"));
+        }
+        let common_end = |number| {
+            origin
+                .and_then(|it| it.partitions.get(number))
+                .map_or(0, |it: &wire::mirror_response::Partition| it.end_offset.max(0))
+        };
+        let (ends, mut excess): (Vec<Offset>, i64) = ((0..count).map(common_end).collect(), 0);
+        for (number, end) in (0..).zip(&ends) {
+            let leader = status.leaders.get(&(update.name.clone(), number));
+            let leader = leader.ok_or_else(|| format!("partition {number} has no leader here"))?;
+            // Its commit would succeed without its records.
+            if origin.is_some() && leader.last_stable_offset < leader.high_watermark {
+                return Err(format!(
+                    "partition {number} has an open transaction here: stop its producer, and wait for transaction.timeout.ms"
+                ));
+            }
+            excess += (leader.log_end_offset - end).max(0);
+        }
+        let set = replicas::live_config::set_for(&view.image, &ConfigResource::topic(&update.name));
+        let options = self.options_of(view, &update.name);
+        let removes = match excess {
+            _ if set.get("diskless.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
+                return Err(format!("it exists here as a diskless topic: {REMEDY}"));
+            }
+            0 => "nothing",
+            _ if origin.is_none() => return Err(format!("it exists here with other records: {REMEDY}")),
+            _ if options.remote_storage_enable => {
+                return Err(format!(
+                    "it has {excess} records that the source lacks, and a tiered topic cannot be truncated: save them, then {REMEDY}"
+                ));
+            }
+            _ if !truncates => {
+                return Err(format!(
+                    "it has {excess} records that the source lacks: --truncate saves and removes them"
+                ));
+            }
+            // Compaction may have removed older values in favour of the truncated ones.
+            _ if options.cleanup_policy.compact => "all",
+            _ => "tail",
+        };
+        update
+            .entries
+            .splice(0..0, offset_entries(key::COMMON_ENDS, &ends).into_iter().chain([entry(key::REMOVES, removes)]));
+        update.entries.extend(origin.map(|it| entry(key::COMPLETE_MS, it.stopped_at_ms)));
+        Ok(excess)
+    }
+}
+
+/// Rejects a source that keeps less than this cluster. `only_here` counts the records before its log start offsets.
+fn check_history(
+    own: &config::TopicOptions,
+    update: &TopicUpdate,
+    follows_log_start: bool,
+    only_here: i64,
+) -> std::result::Result<(), String> {
+    let policy = &own.cleanup_policy;
+    for entry in &update.entries {
+        let Some((name, value)) = entry.name.strip_prefix(key::COPIED_PREFIX).zip(entry.value.as_ref()) else {
+            continue;
+        };
+        let is_below = |own: i64| policy.delete && value.parse().is_ok_and(|it: i64| it >= 0 && (own < 0 || it < own));
+        let keeps_less = match name {
+            "retention.ms" => is_below(own.retention_ms),
+            "retention.bytes" => is_below(own.retention_bytes),
+            "cleanup.policy" => {
+                (value.contains("delete") && !policy.delete) || (value.contains("compact") && !policy.compact)
+            }
+            _ => false,
+        };
+        if keeps_less && (follows_log_start || update.configs.iter().any(|it| it.name == name)) {
+            return Err(format!(
+                "the source's {name}={value} would delete records here: keep them with log.start.follow=false and \
+                 topic.properties.exclude={name}, or set the same value here first"
+            ));
+        }
+    }
+    if only_here > 0 && policy.delete && own.retention_ms < 0 && own.retention_bytes < 0 {
+        return Err(format!(
+            "it has {only_here} old records that the source has deleted: keep them with log.start.follow=false, or \
+             delete them here first"
+        ));
+    }
+    Ok(())
+}

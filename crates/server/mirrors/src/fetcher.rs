@@ -1,0 +1,321 @@
+//! Fetches partitions from one source broker, as a `read_uncommitted` consumer in a fetch session.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use replicas::peers::{Address, Connection, PeerError};
+use replication::{FetchSession, SessionFetch};
+use tasks::Alarm;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use types::{ErrorCode, NO_EPOCH, Str, Uuid};
+use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
+use wire::{ApiKey, FetchRequest, FetchResponse, Records, fetch_response};
+
+use super::copy::{Assigned, Cursor, Round, Stop};
+use super::settings::MirrorSettings;
+use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
+use super::{Mirrors, Result, Running, configs, gaps, tombstones};
+
+const MAX_WAIT: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(50);
+/// The limits of one response. The source exceeds them for a single batch that is larger.
+const MAX_BYTES: i64 = 16 << 20;
+const MAX_PARTITION_BYTES: i32 = 4 << 20;
+/// After a longer pause, a topic that is fetched by name may be another one.
+const MAX_UNVERIFIED_PAUSE: Duration = Duration::from_secs(30);
+const LAST_EPOCH_SINCE: i16 = 12;
+const TOPIC_IDS_SINCE: i16 = 13;
+
+pub(super) struct Fetcher {
+    mirrors: Arc<Mirrors>,
+    running: Arc<Running>,
+    source: Source,
+    address: Address,
+    /// In the order of their keys. The session names them by index.
+    cursors: Vec<Cursor>,
+    names: HashMap<Uuid, Str>,
+    session: FetchSession<usize>,
+    /// Makes `assign` read the source's metadata again.
+    trouble: Arc<Notify>,
+    memory_bytes: i64,
+    fetches: usize,
+    /// The partitions of the last response that wait for [`gaps::mark`].
+    unmarked: Vec<Assigned>,
+    confirm_at: Duration,
+}
+
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        self.mirrors.fetchers.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Fetcher {
+    pub(super) fn new(
+        mirrors: &Arc<Mirrors>,
+        running: &Arc<Running>,
+        source: Source,
+        address: Address,
+        partitions: &[Assigned],
+        trouble: &Arc<Notify>,
+    ) -> Fetcher {
+        mirrors.fetchers.fetch_add(1, Ordering::Relaxed);
+        Fetcher {
+            mirrors: mirrors.clone(),
+            running: running.clone(),
+            source,
+            address,
+            cursors: partitions.iter().cloned().map(Cursor::new).collect(),
+            names: partitions.iter().map(|it| (it.source_topic_id, it.key.0.clone())).collect(),
+            session: FetchSession::default(),
+            trouble: trouble.clone(),
+            memory_bytes: mirrors.parts.logs.settings.get_long("vltava.mirror.memory.bytes"),
+            fetches: 0,
+            unmarked: Vec::new(),
+            confirm_at: Duration::ZERO,
+        }
+    }
+
+    /// Fetches until the connection fails. `assign` then starts a new fetcher with fresh metadata.
+    pub(super) async fn run(mut self, ended: CancellationToken) {
+        let Err(error) = self.keep_fetching().await;
+        let stop = Stop::from(error);
+        self.cursors.iter().for_each(|cursor| cursor.assigned.note(&stop));
+        ended.cancel();
+        self.trouble.notify_one();
+    }
+
+    fn now(&self) -> Duration {
+        self.mirrors.parts.logs.clock.monotonic()
+    }
+
+    /// The source may have begun to remove tombstones earlier while nothing was copied.
+    async fn read_tombstone_retention(&mut self) -> Result<()> {
+        let mut names: Vec<Str> = self.cursors.iter().map(|it| it.assigned.key.0.clone()).collect();
+        names.dedup();
+        self.source.any = self.address.clone();
+        let found = configs::read(&mut self.source, &names).await?;
+        for Cursor { assigned, .. } in &mut self.cursors {
+            let Some(Ok(configs)) = found.get(&assigned.key.0) else { continue };
+            let current = tombstones::configured_ms(configs);
+            assigned.tombstone_ms = assigned.tombstone_ms.into_iter().chain(current).min();
+        }
+        Ok(())
+    }
+
+    async fn keep_fetching(&mut self) -> Result<Infallible> {
+        self.read_tombstone_retention().await?;
+        let (mut connection, alarm) = (self.source.connect(&self.address).await?, Alarm::default());
+        let newest = connection.version(ApiKey::Fetch).map_err(|error| source::failure(&self.address, &error))?;
+        let version = if self.names.contains_key(&Uuid::ZERO) { newest.min(TOPIC_IDS_SINCE - 1) } else { newest };
+        self.reset_all();
+        let mut responded_at = self.now();
+        loop {
+            let now = self.now();
+            if version < TOPIC_IDS_SINCE && now - responded_at > MAX_UNVERIFIED_PAUSE {
+                self.reset_all();
+            }
+            let Some(fetch) = self.session.next_fetch(now) else {
+                tasks::sleep(self.session.deadline().map_or(MAX_BACKOFF, |due| due.saturating_sub(now))).await;
+                continue;
+            };
+            if connection.is_expiring() {
+                connection = self.source.connect(&self.address).await?;
+            }
+            let (request, sent_ms) = (self.request(fetch, version, now), self.mirrors.now_ms());
+            let response = exchange(&mut connection, version, &request, &alarm).await;
+            let response = response.map_err(|error| source::failure(&self.address, &error))?;
+            responded_at = self.now();
+            if response.error_code != 0 && request.session_epoch != 0 {
+                self.session.reset();
+                continue;
+            }
+            source::check(response.error_code, "Read on the topic")?;
+            self.session.accepted(response.session_id);
+            let (bytes, out_of_range) = self.apply(&response, sent_ms);
+            self.running.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let pause = tasks::millis(response.throttle_time_ms).max(self.charge(&response));
+            drop(response);
+            if bytes == 0 {
+                connection.release_buffer();
+            }
+            if !out_of_range.is_empty() {
+                self.move_into_range(out_of_range).await?;
+            }
+            if !self.unmarked.is_empty() {
+                self.mark_gaps().await?;
+            }
+            if !pause.is_zero() {
+                tasks::sleep(pause).await;
+            }
+        }
+    }
+
+    /// The next fetch returns the same batches again.
+    async fn mark_gaps(&mut self) -> Result<()> {
+        match gaps::mark(&self.mirrors, &self.running.name, &std::mem::take(&mut self.unmarked)).await {
+            Err(error) if error.code == ErrorCode::InvalidUpdateVersion => tasks::sleep(CONFLICT_BACKOFF).await,
+            result => result?,
+        }
+        self.session.reset();
+        Ok(())
+    }
+
+    fn reset_all(&mut self) {
+        self.session.reset();
+        for (index, cursor) in self.cursors.iter_mut().enumerate() {
+            if !cursor.assigned.progress.lock().has_failed {
+                cursor.reset();
+                self.session.set(index, cursor.position());
+            }
+        }
+    }
+
+    /// Returns how long `bytes.per.second` delays the next fetch. Batches that were not appended count too.
+    fn charge(&self, response: &FetchResponse) -> Duration {
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let bytes: u64 = partitions.map(|it| records_of(it).len() as u64).sum();
+        let rate = self.source.settings.bytes_per_second as f64;
+        if rate == 0.0 || bytes == 0 {
+            return Duration::ZERO;
+        }
+        self.running.pace.reserve(bytes, rate, self.now())
+    }
+
+    fn request(&mut self, mut fetch: SessionFetch<usize>, version: i16, now: Duration) -> FetchRequest {
+        // Without a session, the first partitions would fill every response.
+        if fetch.session_epoch == 0 {
+            let first = self.fetches % fetch.partitions.len().max(1);
+            fetch.partitions.rotate_left(first);
+            self.fetches = self.fetches.wrapping_add(1);
+        }
+        let of = |index: usize| &self.cursors[index].assigned;
+        let topics = fetch.partitions.chunk_by(|a, b| of(a.0).key.0 == of(b.0).key.0).map(|of_topic| {
+            let partitions = of_topic.iter().map(|(index, position)| Partition {
+                partition: of(*index).key.1,
+                current_leader_epoch: position.leader_epoch,
+                fetch_offset: position.fetch_offset,
+                last_fetched_epoch: if version >= LAST_EPOCH_SINCE { position.last_fetched_epoch } else { NO_EPOCH },
+                partition_max_bytes: MAX_PARTITION_BYTES,
+                ..Default::default()
+            });
+            let first = of(of_topic[0].0);
+            Topic {
+                topic: first.key.0.clone(),
+                topic_id: first.source_topic_id,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
+        let forgotten = fetch.forgotten.iter().map(|index| of(*index)).map(|it| ForgottenTopicsData {
+            topic: it.key.0.clone(),
+            topic_id: it.source_topic_id,
+            partitions: vec![it.key.1],
+            ..Default::default()
+        });
+        let by_memory = self.memory_bytes / self.mirrors.fetchers.load(Ordering::Relaxed).max(1) as i64;
+        let by_rate = max_bytes_by_rate(&self.source.settings);
+        let max_wait = self.session.deadline().map_or(MAX_WAIT, |due| due.saturating_sub(now).min(MAX_WAIT));
+        FetchRequest {
+            max_wait_ms: max_wait.as_millis().max(1) as i32,
+            min_bytes: 1,
+            max_bytes: by_memory.min(by_rate).clamp(1, MAX_BYTES) as i32,
+            session_id: fetch.session_id,
+            session_epoch: fetch.session_epoch,
+            topics: topics.collect(),
+            forgotten_topics_data: forgotten.collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Returns the appended bytes, and the partitions whose offsets are out of range.
+    fn apply(&mut self, response: &FetchResponse, sent_ms: i64) -> (u64, Vec<usize>) {
+        let (settings, mirrors) = (self.source.settings.clone(), self.mirrors.clone());
+        let round = Round { settings: &settings, directories: &mirrors.parts.logs.directories, sent_ms };
+        let (mut bytes, mut out_of_range) = (0, Vec::new());
+        for topic in &response.responses {
+            let name =
+                self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic).clone();
+            for fetched in &topic.partitions {
+                let wanted = (&name, fetched.partition_index);
+                let found = self.cursors.binary_search_by(|it| (&it.assigned.key.0, it.assigned.key.1).cmp(&wanted));
+                let Ok(index) = found else { continue };
+                if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
+                    out_of_range.push(index);
+                    continue;
+                }
+                let result = self.cursors[index].apply(&round, fetched);
+                if std::mem::take(&mut self.cursors[index].needs_mark) {
+                    self.unmarked.push(self.cursors[index].assigned.clone());
+                }
+                self.note_result(index, result.map(|appended| bytes += appended as u64));
+            }
+        }
+        // A throttled response is empty, whatever the source has.
+        if self.now() >= self.confirm_at && response.throttle_time_ms == 0 && out_of_range.is_empty() {
+            self.cursors.iter_mut().for_each(|cursor| cursor.confirm(&round));
+            self.confirm_at = self.now() + MAX_WAIT;
+        }
+        (bytes, out_of_range)
+    }
+
+    async fn move_into_range(&mut self, mut indexes: Vec<usize>) -> Result<()> {
+        indexes.sort_unstable();
+        let partitions: Vec<_> = indexes
+            .iter()
+            .map(|index| &self.cursors[*index].assigned)
+            .map(|it| (it.key.clone(), it.source_epoch))
+            .collect();
+        let starts = self.source.list_offsets(&self.address, &partitions, EARLIEST).await?;
+        let ends = self.source.list_offsets(&self.address, &partitions, LATEST).await?;
+        for (index, (key, _)) in indexes.into_iter().zip(partitions) {
+            let result = match starts.get(&key).zip(ends.get(&key)) {
+                Some((start, end)) => self.cursors[index].move_into_range(*start, *end),
+                None => Err(Stop::Retry("the source did not return its offsets".into())),
+            };
+            self.note_result(index, result);
+        }
+        // A full fetch returns each partition, also one that has no records.
+        self.session.reset();
+        Ok(())
+    }
+
+    fn note_result(&mut self, index: usize, result: std::result::Result<(), Stop>) {
+        let Err(stop) = result else { return self.session.set(index, self.cursors[index].position()) };
+        let (now, cursor) = (self.now(), &mut self.cursors[index]);
+        cursor.assigned.note(&stop);
+        cursor.reset();
+        match stop {
+            Stop::Retry(_) => drop(self.session.delay(&index, cursor.position(), MAX_BACKOFF, now)),
+            Stop::Fail(_) => self.session.remove(&index),
+        }
+        self.trouble.notify_one();
+    }
+}
+
+/// A response may use a quarter of a second of `bytes.per.second`.
+pub(super) fn max_bytes_by_rate(settings: &MirrorSettings) -> i64 {
+    Some(settings.bytes_per_second).filter(|rate| *rate > 0).map_or(MAX_BYTES, |rate| rate / 4)
+}
+
+pub(super) fn records_of(fetched: &fetch_response::Partition) -> &[u8] {
+    match &fetched.records {
+        Some(Records::Bytes(records)) => records,
+        _ => &[],
+    }
+}
+
+pub(super) async fn exchange(
+    connection: &mut Connection,
+    version: i16,
+    request: &FetchRequest,
+    alarm: &Alarm,
+) -> std::result::Result<FetchResponse, PeerError> {
+    tasks::timeout(REQUEST_TIMEOUT, connection.send(version, request)).await.ok_or(PeerError::TimedOut)??;
+    connection.receive_unless_silent::<FetchRequest>(version, REQUEST_TIMEOUT, alarm).await
+}

@@ -1,0 +1,153 @@
+//! Tracks the partitions in which the source has compacted records before they were copied.
+//!
+//! Such a gap may have held a tombstone, and Kafka keeps no history of the configs that would rule that out. So the
+//! leader marks the partition in the metadata log before it appends past a gap. The mark blocks a promotion until a
+//! leader has compared the copy with the source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::mirror::{MirroredTopic, TopicState};
+use types::{LeaderEpoch, Offset, Str, TimestampMs};
+
+use super::copy::{Assigned, Stop};
+use super::source::Source;
+use super::view::{ACTIVE, LocalTopic, View, entry, of_topics, removal};
+use super::{Mirrors, Result, Running, compare, unavailable};
+
+/// The key of a mark is this and the partition's number.
+const MARK_PREFIX: &str = "gaps.unchecked.";
+const INTERVAL: Duration = Duration::from_millis(500);
+const ERROR_BACKOFF: Duration = Duration::from_secs(5);
+/// How often a long round stores its results.
+const UNMARK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a leader knows about the gaps of its partition.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    /// The end offset and the time of the last response with a gap.
+    end: Offset,
+    pub(super) seen_ms: TimestampMs,
+    /// The number of such responses.
+    pub(super) count: u64,
+    /// Why the comparison makes no progress.
+    pub(super) error: Option<Str>,
+    /// The leader epoch in which this broker has stored the mark.
+    marked_in: Option<LeaderEpoch>,
+    /// The leader epoch and the end offset of the last comparison that found no difference.
+    compared: Option<(LeaderEpoch, Offset)>,
+}
+
+impl Gaps {
+    /// Records a response with a gap. Returns whether it may be appended.
+    pub(super) fn admit(&mut self, epoch: LeaderEpoch, end: Offset, now_ms: TimestampMs) -> bool {
+        (self.end, self.seen_ms, self.count) = (end, now_ms, self.count + 1);
+        self.marked_in == Some(epoch)
+    }
+
+    fn are_checked(&self, epoch: LeaderEpoch) -> bool {
+        self.compared.is_some_and(|it| it.0 == epoch && it.1 >= self.end)
+    }
+}
+
+fn mark_of(partition: &Assigned) -> String {
+    format!("{MARK_PREFIX}{}", partition.key.1)
+}
+
+fn marked(topic: &LocalTopic) -> impl Iterator<Item = i32> {
+    topic.stored.entries().keys().filter_map(|name| name.strip_prefix(MARK_PREFIX)?.parse().ok())
+}
+
+pub(super) fn is_marked(stored: &MirroredTopic, partition: i32) -> bool {
+    !stored.text(&format!("{MARK_PREFIX}{partition}")).is_empty()
+}
+
+/// Reports a comparison of this broker that makes no progress, unless the copy has an error of its own.
+pub(super) fn problem(running: &Running) -> Option<Str> {
+    running.progress.lock().iter().find_map(|((topic, number), (_, progress))| {
+        let progress = progress.lock();
+        let error = progress.gaps.error.as_ref().filter(|_| progress.error.is_empty())?;
+        let remedy = "the mirror keeps trying, and compaction.gaps.allowed=true skips the check";
+        Some(format!("cannot check {topic}-{number} for missed tombstones: {error}; {remedy}").into())
+    })
+}
+
+/// The blocker of a promotion, and the warning of a failover.
+pub(super) fn warning(topic: &LocalTopic) -> Option<Str> {
+    let (name, number) = (&topic.image.name, marked(topic).next()?);
+    let cause = format!("the source compacted {name}-{number} before it was copied");
+    Some(format!("{cause}, and the check for missed tombstones has not finished").into())
+}
+
+/// Also for an existing mark, this raises the mirror's version. The controller then rejects a removal in flight.
+pub(super) async fn mark(mirrors: &Mirrors, name: &str, partitions: &[Assigned]) -> Result<()> {
+    let (mut view, mut updates) = (mirrors.view(name), Vec::new());
+    for it in partitions {
+        let topic = view.topics.get(&it.key.0).ok_or_else(|| unavailable("a topic has left the mirror"))?;
+        updates.push(topic.update(vec![entry(&mark_of(it), true)]));
+    }
+    mirrors.update(&mut view, of_topics(updates)).await?;
+    partitions.iter().for_each(|it| it.progress.lock().gaps.marked_in = Some(it.epoch));
+    Ok(())
+}
+
+/// The marked partitions that this broker copies.
+fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic]) -> Vec<Assigned> {
+    let logs = &mirrors.parts.logs;
+    let assigned = |topic: &LocalTopic, number: i32| {
+        let epoch = topic.image.partitions.get(&number).filter(|it| it.leader == logs.node)?.leader_epoch;
+        let (key, local) = ((topic.image.name.clone(), number), logs.partitions.topic_by_id(topic.image.id)?);
+        let progress = running.progress.lock().get(&key).filter(|it| it.0 == topic.image.id)?.1.clone();
+        Some(Assigned::new(key, local.partition(number)?, local, epoch, &topic.stored, progress))
+    };
+    let topics = topics.iter().filter(|_| view.state() == ACTIVE);
+    topics.flat_map(|topic| marked(topic).filter_map(move |number| assigned(topic, number))).collect()
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    let are_allowed = source.settings.allows_compaction_gaps;
+    loop {
+        tasks::sleep(INTERVAL).await;
+        let (changed, view) = (mirrors.next_image(), mirrors.view(&running.name));
+        let topics = view.topics_in(TopicState::Mirroring);
+        if topics.iter().flat_map(marked).next().is_none() {
+            changed.await;
+            continue;
+        }
+        let (mut has_error, mut unmark_at) = (false, tasks::now() + UNMARK_INTERVAL);
+        for it in led(&mirrors, &running, &view, &topics) {
+            let is_checked = are_allowed || it.progress.lock().gaps.are_checked(it.epoch);
+            if is_checked || !it.progress.lock().has_passed_gaps() {
+                continue;
+            }
+            match compare::run(&mirrors, &running, &mut source, &it).await {
+                Ok(end) => it.progress.lock().gaps.compared = Some((it.epoch, end)),
+                Err(Stop::Retry(error)) => {
+                    tracing::warn!(partition = %it.partition, %error, "cannot check a mirror for missed tombstones");
+                    (has_error, it.progress.lock().gaps.error) = (true, Some(error));
+                }
+                Err(stop) => it.note(&stop),
+            }
+            if tasks::now() >= unmark_at && unmark(&mirrors, &running, are_allowed).await.is_ok() {
+                unmark_at = tasks::now() + UNMARK_INTERVAL;
+            }
+        }
+        // The next round tries again.
+        let _ = unmark(&mirrors, &running, are_allowed).await;
+        if has_error {
+            tasks::sleep(ERROR_BACKOFF).await;
+        }
+    }
+}
+
+async fn unmark(mirrors: &Mirrors, running: &Running, are_allowed: bool) -> Result<()> {
+    let (mut view, mut updates) = (mirrors.view(&running.name), Vec::new());
+    for it in led(mirrors, running, &view, &view.topics_in(TopicState::Mirroring)) {
+        let gaps = &mut it.progress.lock().gaps;
+        if are_allowed || gaps.are_checked(it.epoch) {
+            (gaps.marked_in, gaps.error) = (None, None);
+            updates.extend(view.topics.get(&it.key.0).map(|topic| topic.update(vec![removal(&mark_of(&it))])));
+        }
+    }
+    if updates.is_empty() { Ok(()) } else { mirrors.update(&mut view, of_topics(updates)).await }
+}

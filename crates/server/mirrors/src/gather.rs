@@ -1,0 +1,122 @@
+//! Sends a task to the brokers of this cluster, and merges their reports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metadata::Refusal;
+use replicas::peers::{Address, PeerError};
+use tasks::BoxFuture;
+use types::{ErrorCode, NodeId, Offset, Str};
+use wire::mirror_report::Replica;
+use wire::mirrors::Tagged;
+use wire::{DescribeActivityRequest, MirrorReport, MirrorTask};
+
+use super::local::{NOT_REWOUND, STATUS};
+use super::view::View;
+use super::{Key, Mirrors, Result, invalid, unavailable};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const TASK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The reports of all unfenced brokers.
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub(super) leaders: BTreeMap<Key, Replica>,
+    /// The log end offsets of all replicas; the maximum for one that has yet to rewind.
+    pub(super) log_ends: BTreeMap<(NodeId, Key), Offset>,
+    /// The highest end offsets that any broker has seen at the source.
+    pub(super) source_ends: BTreeMap<Key, Offset>,
+    pub(super) problems: Vec<Str>,
+    pub(super) notes: Vec<Str>,
+    pub(super) group_ids: Vec<Str>,
+    /// The time since the group offsets were copied, and the number of groups.
+    pub(super) synced: Option<(i64, i32)>,
+    pub(super) errors: Vec<Refusal>,
+}
+
+impl Gathered {
+    /// Fails unless every broker has done the task.
+    pub(super) fn complete(mut self) -> Result<Gathered> {
+        self.errors.pop().map_or(Ok(self), Err)
+    }
+
+    pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
+        let polled = report.source_ends.iter().map(|it| (&it.topic, it.partition, it.offset));
+        let fetched = report.replicas.iter().map(|it| (&it.topic, it.partition, it.source_end_offset));
+        for (topic, number, offset) in polled.chain(fetched).filter(|it| it.2 >= 0) {
+            let highest = self.source_ends.entry((topic.clone(), number)).or_default();
+            *highest = offset.max(*highest);
+        }
+        for replica in report.replicas {
+            let key = (replica.topic.clone(), replica.partition);
+            let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
+            self.log_ends.insert((node, key.clone()), log_end);
+            if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
+                self.leaders.insert(key, replica);
+            }
+        }
+        self.problems.extend(report.problems);
+        self.notes.extend(report.notes);
+        self.group_ids.extend(report.group_ids);
+        self.synced = self.synced.or((report.sync_age_ms >= 0).then_some((report.sync_age_ms, report.group_count)));
+    }
+}
+
+pub(super) fn task(view: &View, kind: &'static str, topics: Vec<Str>) -> MirrorTask {
+    MirrorTask {
+        kind: Str::from_static(kind),
+        mirror: view.name.clone(),
+        version: view.version,
+        topics,
+        ..Default::default()
+    }
+}
+
+impl Mirrors {
+    /// The state of all replicas of the mirror's topics.
+    pub(super) async fn status(&self, view: &View) -> Gathered {
+        self.gather(view, &task(view, STATUS, view.topics.keys().cloned().collect())).await
+    }
+
+    pub(super) async fn gather(&self, view: &View, task: &MirrorTask) -> Gathered {
+        let nodes: Vec<NodeId> = view.image.brokers().values().filter(|it| !it.fenced).map(|it| it.id).collect();
+        let sent: Vec<_> = nodes.iter().map(|node| self.send(*node, task)).collect();
+        let (reports, mut gathered) = (tasks::join_all(sent).await, Gathered::default());
+        for (node, report) in nodes.into_iter().zip(reports) {
+            match report {
+                Ok(report) => gathered.add(view, node, report),
+                Err(error) => gathered.errors.push(error),
+            }
+        }
+        gathered
+    }
+
+    pub(super) fn send<'a>(&'a self, node: NodeId, task: &'a MirrorTask) -> BoxFuture<'a, Result<MirrorReport>> {
+        Box::pin(async move {
+            if node == self.parts.logs.node {
+                return self.perform(task).await;
+            }
+            let timeout = if task.kind == STATUS { STATUS_TIMEOUT } else { TASK_TIMEOUT };
+            match tasks::timeout(timeout, self.exchange(node, task)).await.unwrap_or(Err(PeerError::TimedOut)) {
+                Ok(Some(report)) if report.error_code == 0 => Ok(report),
+                Ok(Some(report)) => Err(Refusal::new(ErrorCode::from_code(report.error_code), report.error_message)),
+                Ok(None) => {
+                    Err(invalid(format!("broker {node} does not support mirrors: upgrade all nodes to this Vltava")))
+                }
+                Err(error) => Err(unavailable(format!("cannot reach broker {node}: {error}"))),
+            }
+        })
+    }
+
+    async fn exchange(&self, node: NodeId, task: &MirrorTask) -> std::result::Result<Option<MirrorReport>, PeerError> {
+        let address = Address::of_broker(&self.image(), node, &self.parts.logs.settings.listeners().inter_broker_name)?;
+        let mut lease = self.brokers.lease(&address).await?;
+        if !lease.connection.is_vltava() {
+            return Ok(None);
+        }
+        let request = DescribeActivityRequest { unknown_tags: task.to_tags(), ..Default::default() };
+        let response = lease.connection.ask_version(0, &request).await?;
+        self.brokers.release(lease);
+        Ok(MirrorReport::from_tags(&response.unknown_tags).ok())
+    }
+}

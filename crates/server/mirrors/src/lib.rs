@@ -1,0 +1,249 @@
+//! Mirrors: read-only copies of another cluster's topics, with the same offsets.
+//!
+//! ```text
+//!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ partition/mirror.rs
+//!                    gaps ─▶ compare ─▶ committed
+//!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
+//!  any broker:       admin ─▶ describe, promote, failback
+//! ```
+//!
+//! The state is in the metadata log (`metadata::image::mirror`). Every change names the version of the mirror on which
+//! it was decided, so two brokers can act as the coordinator at once, and any step can be repeated. `gather` sends work
+//! to the other brokers, and `local` does it there.
+#![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
+
+mod acls;
+mod admin;
+mod assign;
+mod cleanup;
+mod committed;
+mod compare;
+mod configs;
+mod copy;
+mod deleted_groups;
+mod describe;
+mod failback;
+mod fetcher;
+mod gaps;
+mod gather;
+mod local;
+mod local_groups;
+mod offsets;
+mod promote;
+mod settings;
+mod source;
+mod source_groups;
+mod switch;
+mod sync;
+mod tombstones;
+mod topics;
+mod view;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use metadata::image::Configs;
+use metadata::{Answer, ClusterImage, Command, Refusal};
+use parking_lot::Mutex;
+use replicas::controller_link::ControllerLink;
+use replicas::log_manager::LogManager;
+use replicas::pace::Pace;
+use replicas::peers::{Peers, Pool, Role};
+use runtime::Random;
+use tasks::{BoxFuture, Group};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use types::{ErrorCode, Str, Uuid};
+use wire::MirrorUpdate;
+
+pub use cleanup::defer_retention;
+use copy::Progress;
+pub use local_groups::{GroupReader, LocalGroups};
+pub use offsets::epoch_to_commit;
+use settings::MirrorSettings;
+use source::Source;
+use view::View;
+
+/// Requests in flight to one broker of this cluster.
+const MAX_IN_FLIGHT: usize = 8;
+/// How long a broker waits until its metadata has a committed change.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTINGS_BACKOFF: Duration = Duration::from_secs(5);
+
+type Result<T> = std::result::Result<T, Refusal>;
+/// A partition by topic name and number.
+type Key = (Str, i32);
+
+/// An error that may pass.
+fn unavailable(message: impl Into<Str>) -> Refusal {
+    Refusal::new(ErrorCode::BrokerNotAvailable, message)
+}
+
+/// An error that the operator must correct.
+fn invalid(message: impl Into<Str>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, message)
+}
+
+/// What the mirrors use of their node.
+pub struct MirrorParts {
+    pub logs: LogManager,
+    pub cluster_id: Str,
+    pub random: Random,
+    pub peers: Peers,
+    pub controller: Arc<ControllerLink>,
+    pub groups: Arc<dyn LocalGroups>,
+    /// How `__consumer_offsets` is created.
+    pub offsets_topic: wire::create_topics_request::Topic,
+    pub background: Group,
+}
+
+/// All mirrors on one broker.
+pub struct Mirrors {
+    parts: MirrorParts,
+    brokers: Pool,
+    running: Mutex<BTreeMap<Str, Arc<Running>>>,
+    /// The fetchers of all mirrors, which divide `vltava.mirror.memory.bytes` among them.
+    fetchers: AtomicUsize,
+}
+
+/// A mirror's state in the memory of one broker.
+#[derive(Default)]
+struct Running {
+    name: Str,
+    /// Of the partitions that this broker leads, with the id of their topic.
+    progress: Mutex<BTreeMap<Key, (Uuid, SharedProgress)>>,
+    sync: Mutex<sync::Status>,
+    pace: Pace,
+    bytes: AtomicU64,
+}
+
+type SharedProgress = Arc<Mutex<Progress>>;
+
+impl fmt::Debug for Mirrors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Mirrors")
+    }
+}
+
+impl Mirrors {
+    pub fn new(parts: MirrorParts) -> Arc<Mirrors> {
+        let brokers = Pool::new(parts.peers.clone(), Role::Broker, MAX_IN_FLIGHT);
+        Arc::new(Mirrors { parts, brokers, running: Mutex::default(), fetchers: AtomicUsize::new(0) })
+    }
+
+    /// Starts the tasks of each mirror, and again when its settings change.
+    pub async fn run(self: Arc<Self>) {
+        let mut started: BTreeMap<Str, (Configs, DropGuard)> = BTreeMap::new();
+        loop {
+            let (changed, image) = (self.next_image(), self.image());
+            let wanted: BTreeMap<Str, Configs> =
+                image.mirrors().map(|(name, stored)| (name.into(), settings::without_state(stored))).collect();
+            drop(image);
+            started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
+            self.running.lock().retain(|name, _| wanted.contains_key(name));
+            for (name, settings) in wanted {
+                started.entry(name.clone()).or_insert_with(|| (settings.clone(), self.start(&name, &settings)));
+            }
+            changed.await;
+        }
+    }
+
+    fn start(self: &Arc<Self>, name: &Str, stored: &Configs) -> DropGuard {
+        let new = || Arc::new(Running { name: name.clone(), ..Running::default() });
+        let running = self.running.lock().entry(name.clone()).or_insert_with(new).clone();
+        let stop = CancellationToken::new();
+        // A failover needs neither the source nor valid settings.
+        self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));
+        self.spawn(&stop, Box::pin(self.clone().start_copying(running, stored.clone(), stop.clone())));
+        stop.drop_guard()
+    }
+
+    /// The settings can name files that are not there yet.
+    async fn start_copying(self: Arc<Self>, running: Arc<Running>, stored: Configs, stop: CancellationToken) {
+        let source = loop {
+            match self.source(&running.name, &stored) {
+                Ok(source) => break source,
+                Err(error) => {
+                    running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()])
+                }
+            }
+            tasks::sleep(SETTINGS_BACKOFF).await;
+        };
+        self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.name.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(gaps::run(self.clone(), running.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
+    }
+
+    fn spawn(&self, stop: &CancellationToken, task: BoxFuture<'static, ()>) {
+        let stop = stop.clone();
+        self.parts.background.spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = task => {}
+            }
+        });
+    }
+
+    fn source(&self, name: &str, stored: &Configs) -> Result<Source> {
+        let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
+        Ok(Source::new(&self.parts.peers, MirrorSettings::parse(name, stored, allowed)?))
+    }
+
+    fn image(&self) -> Arc<ClusterImage> {
+        Arc::clone(&self.parts.logs.cluster.image())
+    }
+
+    /// Completes when an image is published after this call.
+    fn next_image(&self) -> impl Future<Output = ()> {
+        let cluster = &self.parts.logs.cluster;
+        cluster.reached(cluster.published_offset() + 1)
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.parts.logs.clock.now_ms()
+    }
+
+    fn view(&self, name: &str) -> View {
+        View::of(self.image(), name)
+    }
+
+    /// The active broker with the lowest id coordinates all mirrors.
+    fn is_coordinator(&self, image: &ClusterImage) -> bool {
+        image.brokers().values().find(|it| it.is_active()).is_some_and(|it| it.id == self.parts.logs.node)
+    }
+
+    /// Applies a change that was decided on this view, and moves the view past it.
+    async fn update(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
+        // The versions of a mirror that is created again continue above the earlier ones.
+        self.submit(view, MirrorUpdate { new_version: (view.version + 1).max(self.now_ms()), ..update }).await
+    }
+
+    async fn submit(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
+        let (seed, validate_only) = (Uuid::from_random(self.parts.random.next_16()), update.validate_only);
+        let update = MirrorUpdate { mirror: view.name.clone(), expected_version: view.version, seed, ..update };
+        let new_version = update.new_version;
+        match self.parts.controller.ask(Command::UpdateMirror(Box::new(update))).await {
+            Ok(Answer::NoOp(result)) => result?,
+            Err(ErrorCode::UnsupportedVersion) => {
+                return Err(invalid(
+                    "the active controller does not support mirrors: upgrade all nodes to this Vltava",
+                ));
+            }
+            _ => return Err(unavailable("the active controller did not respond: run `vltava cluster health`")),
+        }
+        if validate_only {
+            return Ok(());
+        }
+        let is_applied = self.parts.logs.cluster.wait_for(|image| image.mirror_version(&view.name) != view.version);
+        tasks::timeout(METADATA_TIMEOUT, is_applied)
+            .await
+            .ok_or_else(|| unavailable("this broker's metadata is behind"))?;
+        // If another change has followed already, the caller's next one is rejected.
+        *view = View { version: new_version, ..self.view(&view.name) };
+        Ok(())
+    }
+}

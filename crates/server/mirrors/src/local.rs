@@ -1,0 +1,210 @@
+//! The tasks that a broker does for a mirror's coordinator, and its metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use metadata::Refusal;
+use metadata::image::mirror::TopicState;
+use observe::Page;
+use replicas::partition::{AppendError, Partition, Unacknowledged};
+use types::{ErrorCode, NO_OFFSET, Offset, Str};
+use wire::mirror_report::Replica;
+use wire::{MirrorReport, MirrorTask};
+
+use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable};
+
+/// Report the replicas of the topics. `committed_end` is the offset at which a failed one has diverged.
+pub(super) const STATUS: &str = "status";
+/// The same, after the leaders have made their logs as durable as acknowledged records.
+pub(super) const FLUSH: &str = "flush";
+/// The same, after the leaders have ended the copy.
+pub(super) const SEAL: &str = "seal";
+/// Commit the source's group offsets.
+pub(super) const COMMIT: &str = "commit";
+/// The same for a promotion, and report the offsets that are not taken.
+pub(super) const COMMIT_FINAL: &str = "commit-final";
+/// List the groups that have offsets in the topics.
+pub(super) const GROUPS: &str = "groups";
+/// Report the groups that have offsets in the topics which the source lacks.
+pub(super) const COMPARE: &str = "compare";
+/// Delete the copied offsets in the topics which the source lacks.
+pub(super) const DELETE: &str = "delete";
+/// Move the offsets of the groups without members into the ranges.
+pub(super) const CLAMP: &str = "clamp";
+/// The same, and fail if a group with members is beyond them.
+pub(super) const REWIND: &str = "rewind";
+
+/// The error of a replica that has not completed its part of a failback.
+pub(super) const NOT_REWOUND: &str = "not rewound";
+
+/// How long one task waits for disks and followers.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Written = std::result::Result<(Offset, Unacknowledged), AppendError>;
+
+impl Mirrors {
+    pub async fn perform(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        let logs = &self.parts.logs;
+        let is_known = logs.cluster.wait_for(|image| image.mirror_version(&task.mirror) >= task.version);
+        let behind = || unavailable(format!("the metadata of broker {} is behind", logs.node));
+        tasks::timeout(METADATA_TIMEOUT, is_known).await.ok_or_else(behind)?;
+        let running = self.running.lock().get(&task.mirror).cloned().unwrap_or_default();
+        let partitions: Vec<_> =
+            task.topics.iter().filter_map(|name| logs.partitions.topic(name)).flat_map(|it| it.partitions()).collect();
+        let mut report = MirrorReport::default();
+        match task.kind.as_str() {
+            STATUS => {
+                report.replicas = partitions.iter().map(|it| self.replica(&running, it)).collect();
+                running.sync.lock().add_to(&mut report);
+                report.problems.extend(gaps::problem(&running));
+            }
+            FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
+            COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
+            COMPARE => report = self.find_deleted_offsets(task)?,
+            GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
+            DELETE => report = self.delete_copied(task).await?,
+            CLAMP | REWIND => self.clamp_local(task).await?,
+            _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
+        }
+        Ok(report)
+    }
+
+    /// Rejects a task that was decided on an earlier state of the mirror.
+    pub(super) fn check_current(&self, task: &MirrorTask) -> Result<()> {
+        if self.image().mirror_version(&task.mirror) == task.version {
+            return Ok(());
+        }
+        Err(Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again"))
+    }
+
+    fn replica(&self, running: &Running, partition: &Partition) -> Replica {
+        let mut replica = Replica {
+            topic: partition.topic_name().into(),
+            partition: partition.number(),
+            is_leader: partition.is_leader(),
+            log_start_offset: partition.log_start(),
+            high_watermark: partition.high_watermark(),
+            last_stable_offset: partition.log().last_stable_offset(),
+            log_end_offset: partition.log_end(),
+            ..Replica::default()
+        };
+        let found = running.progress.lock().get(&(replica.topic.clone(), replica.partition)).cloned();
+        if let Some((_, progress)) = found.filter(|it| it.0 == partition.topic_id()) {
+            let progress = progress.lock();
+            (replica.source_end_offset, replica.complete_ms) = (progress.source_end, progress.complete_ms);
+            let is_resumed =
+                || self.image().mirrored_topic(partition.topic_name()).is_some_and(|it| progress.is_outdated(&it));
+            if progress.has_failed && is_resumed() {
+                return Replica { source_end_offset: NO_OFFSET, ..replica };
+            }
+            (replica.error, replica.has_failed) = (progress.error.clone(), progress.has_failed);
+            replica.committed_end = progress.diverged_at;
+            replica.lag_ms = progress.lag_ms(replica.log_end_offset, self.now_ms());
+            replica.idle_ms = (tasks::now() - progress.moved_at).as_millis() as i64;
+        }
+        if partition.awaits_rewind() {
+            replica.error = NOT_REWOUND.into();
+        }
+        replica
+    }
+
+    /// Sets `committed_end` for each partition whose whole log is safe.
+    async fn commit_logs(
+        &self,
+        task: &MirrorTask,
+        running: &Running,
+        mut led: Vec<Arc<Partition>>,
+    ) -> Result<Vec<Replica>> {
+        self.check_current(task)?;
+        if task.kind == SEAL {
+            self.checkpoint_log_starts(&led)?;
+        }
+        led.retain(|partition| partition.is_leader());
+        let (seals, now_ms) = (task.kind == SEAL, self.now_ms());
+        let write = move || {
+            led.into_iter().map(|it| (if seals { it.seal_mirrored() } else { whole_log(&it, now_ms) }, it)).collect()
+        };
+        let written: Vec<(Written, Arc<Partition>)> =
+            self.parts.background.blocking(write).await.map_err(|_| unavailable("a broker is stopping"))?;
+        for (written, partition) in &written {
+            written.iter().filter(|it| it.1.needs_disk).for_each(|it| partition.begin_sync_up_to(it.1.end));
+        }
+        let (deadline, mut replicas) = (tasks::now() + COMMIT_TIMEOUT, Vec::new());
+        for (written, partition) in written {
+            let (committed_end, error) = match written {
+                Err(error) => (NO_OFFSET, error.to_string()),
+                Ok((end, records)) => match partition.acknowledged(records, deadline).await {
+                    ErrorCode::None if has_equal_isr(&partition, records.end) => (end, String::new()),
+                    ErrorCode::None | ErrorCode::RequestTimedOut => (NO_OFFSET, "waiting for the ISR".to_owned()),
+                    code => (NO_OFFSET, code.to_string()),
+                },
+            };
+            replicas.push(Replica { committed_end, error: error.into(), ..self.replica(running, &partition) });
+        }
+        Ok(replicas)
+    }
+
+    /// After a switch, no fetch restores a log start offset that a crash has lost.
+    fn checkpoint_log_starts(&self, replicas: &[Arc<Partition>]) -> Result<()> {
+        let logs = &self.parts.logs;
+        if replicas.iter().any(|it| it.log_start() > 0) {
+            logs.partitions.activity().uploads.log_start_moved.notify_one();
+            for (directory, all) in logs.directories.grouped(&logs.partitions.all()) {
+                // The replicas in a failed directory are offline, and must not stop the others.
+                if let Err(error) = tasks::block_in_place(|| directory.write_log_starts(&all))
+                    && directory.failure().is_none()
+                {
+                    return Err(unavailable(format!(
+                        "broker {} cannot store its log start offsets: {error}",
+                        logs.node
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints the metrics of the partitions that this broker leads.
+    pub fn print(&self, page: &mut Page) {
+        let all: Vec<_> = self.running.lock().values().cloned().collect();
+        for running in all {
+            let (view, mirror) = (self.view(&running.name), ("mirror", running.name.as_str()));
+            page.counter("vltava_mirror_bytes_total", &[mirror], running.bytes.load(Ordering::Relaxed));
+            page.gauge("vltava_mirror_failed_topics", &[mirror], view.topics_in(TopicState::Failed).len() as f64);
+            if let Some(age) = running.sync.lock().age() {
+                page.gauge("vltava_mirror_sync_age_seconds", &[mirror], age.as_secs_f64());
+            }
+            let mut by_topic: BTreeMap<Str, (i64, i64, u32)> = BTreeMap::new();
+            for ((topic, number), (id, progress)) in running.progress.lock().iter() {
+                let Some(partition) = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number))
+                else {
+                    continue;
+                };
+                let (progress, (records, ms, stalled)) = (progress.lock(), by_topic.entry(topic.clone()).or_default());
+                *records = records.saturating_add((progress.source_end - partition.high_watermark()).max(0));
+                *ms = progress.lag_ms(partition.log_end(), self.now_ms()).max(*ms);
+                *stalled += u32::from(!progress.error.is_empty());
+            }
+            for (topic, (records, ms, stalled)) in &by_topic {
+                let labels = [mirror, ("topic", topic.as_str())];
+                page.gauge("vltava_mirror_lag_records", &labels, *records as f64);
+                page.gauge("vltava_mirror_lag_seconds", &labels, *ms as f64 / 1_000.0);
+                page.gauge("vltava_mirror_stalled_partitions", &labels, f64::from(*stalled));
+            }
+        }
+    }
+}
+
+fn whole_log(partition: &Partition, now_ms: i64) -> Written {
+    let ((term, _), end) = (partition.term_to_append(None, true)?, partition.log_end());
+    Ok((end, Unacknowledged { term, end, needs_isr: true, needs_disk: partition.awaits_disk(true, now_ms) }))
+}
+
+/// A follower that has not fetched from this leader yet may still have further mirrored batches.
+fn has_equal_isr(partition: &Partition, end: Offset) -> bool {
+    let is_equal =
+        partition.as_leader(|it| it.followers().iter().all(|f| f.log_end >= end || !it.in_sync().contains(&f.node)));
+    is_equal.unwrap_or(false)
+}

@@ -1,0 +1,338 @@
+//! Copies the committed offsets of groups. The mirror's coordinator reads them at the source and limits them to the
+//! copied records. Each group's coordinator then commits them, without a leader epoch, unless the group has members.
+
+use std::collections::BTreeMap;
+
+use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, OffsetAndMetadata};
+use metadata::ClusterImage;
+use replicas::coordinator_key::partition_of;
+use tasks::BoxFuture;
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
+use wire::mirror_task::{Commit, Group, Range};
+use wire::{MirrorReport, MirrorTask, mirror_update};
+
+use super::gather::{Gathered, task};
+use super::local::{COMMIT_FINAL, REWIND};
+use super::source_groups::commit;
+use super::view::{REWOUND_MS, View, of_topics};
+use super::{Key, Mirrors, Result, unavailable};
+
+/// The groups in one task.
+const GROUPS_AT_ONCE: usize = 50;
+/// The offsets in one commit, which must fit into one batch.
+const OFFSETS_AT_ONCE: usize = 200;
+/// Unchanged offsets are committed again after at most this time, so that they do not expire.
+const MAX_REFRESH_MS: i64 = 3_600_000;
+
+/// The leader epoch for a client's commit. Without one, the offset of a mirrored topic would look like a copy.
+pub fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch) -> LeaderEpoch {
+    if epoch < 0 && image.read_only_topic(topic).is_some() { CommitPartition::LOCAL } else { epoch.max(NO_EPOCH) }
+}
+
+/// Whether the record itself shows that a client has committed it since the topic joined the mirror.
+fn is_from_client(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    (own.is_local || own.leader_epoch != NO_EPOCH || own.expire_timestamp.is_some())
+        && own.commit_timestamp > rewound_ms
+}
+
+/// A group at its coordinator in this cluster.
+struct LocalGroup {
+    has_members: bool,
+    had_members: bool,
+    offsets: BTreeMap<Key, OffsetAndMetadata>,
+}
+
+impl LocalGroup {
+    /// Whether a consumer in this cluster has committed the offset since the topic joined the mirror. If the topic
+    /// existed before, former members do not show that.
+    fn has_committed(&self, own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+        let by_member = self.has_members || (self.had_members && rewound_ms < 0);
+        is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
+    }
+
+    /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
+    fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
+        let key = (copied.topic.clone(), copied.partition);
+        let Some(own) = self.offsets.get(&key) else { return true };
+        let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
+        let differs = copied.offset != own.offset || copied.metadata != own.metadata;
+        copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
+    }
+}
+
+type Pending = Vec<(Str, std::result::Result<BoxFuture<'static, Answer>, ErrorCode>)>;
+
+impl Mirrors {
+    /// Sends the offsets to the groups' coordinators. Returns the problems of single groups.
+    pub(super) async fn copy_offsets(
+        &self,
+        view: &mut View,
+        kind: &'static str,
+        topics: &[Str],
+        groups: Vec<Group>,
+    ) -> Result<Gathered> {
+        if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
+            self.update(view, of_topics(vec![self.offsets_topic()])).await?;
+        }
+        let count = view.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
+        let (mut by_coordinator, mut reports) = (BTreeMap::<NodeId, Vec<Group>>::new(), Gathered::default());
+        for group in groups {
+            match view.image.leader_of(CONSUMER_OFFSETS, partition_of(&group.group_id, count)) {
+                Some(node) => by_coordinator.entry(node).or_default().push(group),
+                None => reports
+                    .problems
+                    .push(format!("group {} has no coordinator: run `vltava cluster health`", group.group_id).into()),
+            }
+        }
+        for (node, groups) in by_coordinator {
+            for groups in groups.chunks(GROUPS_AT_ONCE) {
+                let task = MirrorTask { groups: groups.to_vec(), ..task(view, kind, topics.to_vec()) };
+                reports.add(view, node, self.send(node, &task).await?);
+            }
+        }
+        Ok(reports)
+    }
+
+    fn offsets_topic(&self) -> mirror_update::Topic {
+        let topic = &self.parts.offsets_topic;
+        mirror_update::Topic {
+            name: topic.name.clone(),
+            partition_count: topic.num_partitions,
+            replication_factor: topic.replication_factor,
+            configs: topic.configs.iter().map(|it| super::configs::config(&it.name, it.value.as_ref())).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Makes every group coordinator move its offsets into these ranges.
+    pub(super) async fn clamp(&self, view: &View, kind: &'static str, ranges: Vec<Range>) -> Result<()> {
+        self.gather_from_coordinators(view, &MirrorTask { ranges, ..task(view, kind, Vec::new()) }).await.map(drop)
+    }
+
+    /// Fails unless the coordinator of every group has done the task.
+    pub(super) async fn gather_from_coordinators(&self, view: &View, task: &MirrorTask) -> Result<Gathered> {
+        let coordinators = || self.image().topic(CONSUMER_OFFSETS).cloned();
+        let before = coordinators();
+        let gathered = self.gather(view, task).await.complete()?;
+        if before != coordinators() || before.is_some_and(|it| it.partitions.values().any(|it| !it.has_leader())) {
+            return Err(unavailable("waiting for the group coordinators"));
+        }
+        Ok(gathered)
+    }
+
+    fn offsets_partitions(&self) -> usize {
+        self.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len())
+    }
+
+    /// `None` if the group's coordinator is elsewhere or still loading.
+    fn local_group(&self, id: &Str) -> Option<LocalGroup> {
+        let mut found = None;
+        self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
+            let overview = ledger.overview(soft, id);
+            let offsets = ledger.committed_offsets(soft, id);
+            found = Some(LocalGroup {
+                has_members: overview.as_ref().is_some_and(|it| it.1 > 0),
+                had_members: overview.is_some_and(|it| !it.0.protocol_type.is_empty()),
+                offsets: offsets.map(|(topic, number, it)| ((topic.clone(), number), it.clone())).collect(),
+            });
+        });
+        found
+    }
+
+    fn group_ids(&self) -> Vec<Str> {
+        let mut ids = Vec::new();
+        self.parts.groups.for_each_group_id(&mut |id| ids.push(id.clone()));
+        ids.sort();
+        ids
+    }
+
+    /// `topics` are in order.
+    pub(super) fn groups_with_offsets(&self, topics: &[Str]) -> Result<Vec<Str>> {
+        if self.parts.groups.is_loading() {
+            return Err(unavailable("waiting for the group coordinators"));
+        }
+        let has_any = |group: LocalGroup| group.offsets.keys().any(|key| topics.binary_search(&key.0).is_ok());
+        Ok(self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect())
+    }
+
+    fn rewound_ms(&self, topic: &str) -> i64 {
+        self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
+    }
+
+    /// The group's offsets in the topics that the source lacks, apart from those of its consumers in this cluster. The
+    /// topics and the commits are in order.
+    fn only_here(&self, topics: &[Str], source: &Group) -> Result<BTreeMap<Key, OffsetAndMetadata>> {
+        let local =
+            self.local_group(&source.group_id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
+        let mut offsets = local.offsets.clone();
+        offsets.retain(|(topic, number), own| {
+            own.offset >= 0
+                && topics.binary_search(topic).is_ok()
+                && source.commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
+                && !local.has_committed(own, self.rewound_ms(topic))
+        });
+        Ok(offsets)
+    }
+
+    /// The source had offsets of the task's groups in its topics. Deletes the copies of those that it no longer has.
+    pub(super) async fn delete_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let mut pending = Pending::new();
+        for group in &task.groups {
+            let (id, deleted) = (&group.group_id, Vec::from_iter(self.only_here(&task.topics, group)?.into_keys()));
+            for keys in deleted.chunks(OFFSETS_AT_ONCE) {
+                tracing::info!(mirror = %task.mirror, group = %id, count = keys.len(), "deleting offsets that the source has deleted");
+                let topics = keys.iter().map(|(topic, number)| (topic.clone(), vec![*number])).collect();
+                let command = Command::DeleteOffsets(DeleteOffsets { group_id: id.detached(), topics });
+                pending.push((id.clone(), self.parts.groups.submit(id, self.offsets_partitions(), command)));
+            }
+        }
+        Ok(MirrorReport { problems: finish_commits(pending).await, ..MirrorReport::default() })
+    }
+
+    /// An offset that the source lacks can make its group skip records here. Unless the mirror knows that it has copied
+    /// the offset, the operator decides, because it may belong to a consumer here.
+    pub(super) fn find_deleted_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        let mut report = MirrorReport::default();
+        for group in &task.groups {
+            let (id, deleted) = (&group.group_id, self.only_here(&task.topics, group)?);
+            let Some(((topic, _), own)) = deleted.first_key_value() else { continue };
+            let found = format!("group {id} has offsets of {topic} here that the source lacks");
+            if own.commit_timestamp <= self.rewound_ms(topic) {
+                report.notes.push(format!("{found}, and keeps them").into());
+            } else {
+                report.problems.push(
+                    format!("{found}: delete them here, or keep them by adding the group to groups.exclude").into(),
+                );
+            }
+        }
+        Ok(report)
+    }
+
+    fn refresh_before_ms(&self) -> i64 {
+        let retention_ms = i64::from(self.parts.logs.settings.get_int("offsets.retention.minutes")) * 60_000;
+        self.now_ms() - MAX_REFRESH_MS.min(retention_ms / 4)
+    }
+
+    pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let (refresh_before_ms, mut pending, mut report) =
+            (self.refresh_before_ms(), Pending::new(), MirrorReport::default());
+        for Group { group_id: id, is_active, commits, .. } in &task.groups {
+            let Some(local) = self.local_group(id) else {
+                pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
+                continue;
+            };
+            let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
+                !local.has_members && local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic))
+            });
+            let stays_local = |it: &Commit| self.client_offset(&local, it) == Some(it.offset);
+            self.begin_commit(id, &taken, stays_local, &mut pending);
+            let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
+            let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
+            if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) < Some(it.offset)) {
+                report.problems.push(
+                    format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them")
+                        .into(),
+                );
+            } else if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) > Some(it.offset)) {
+                report.notes.push(
+                    format!("group {id} has read {topic} further here than at the source, and keeps its offsets")
+                        .into(),
+                );
+            }
+        }
+        report.problems.extend(finish_commits(pending).await);
+        Ok(report)
+    }
+
+    pub(super) async fn clamp_local(&self, task: &MirrorTask) -> Result<()> {
+        self.check_current(task)?;
+        if self.parts.groups.is_loading() {
+            return Err(unavailable("waiting for the group coordinators"));
+        }
+        let ranges: BTreeMap<Key, &Range> =
+            task.ranges.iter().map(|it| ((it.topic.clone(), it.partition), it)).collect();
+        let (refresh_before_ms, mut pending) = (self.refresh_before_ms(), Pending::new());
+        for id in self.group_ids() {
+            let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
+            let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
+                let offset = ranges.get(key).map(|range| own.offset.max(range.start_offset).min(range.end_offset))?;
+                let is_old =
+                    !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
+                (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))
+            });
+            let commits: Vec<_> = outside.collect();
+            if !local.has_members {
+                let stays_local = |it: &Commit| task.kind != REWIND && self.client_offset(&local, it).is_some();
+                self.begin_commit(&id, &commits, stays_local, &mut pending);
+            } else if task.kind == REWIND && !commits.is_empty() {
+                return Err(unavailable(format!(
+                    "group {id} has read truncated records: stop its members in this cluster"
+                )));
+            }
+        }
+        finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
+    }
+
+    /// The client's offset that this commit replaces. A refresh or a clamp must not turn it into a copy.
+    fn client_offset(&self, group: &LocalGroup, commit: &Commit) -> Option<Offset> {
+        let own = group.offsets.get(&(commit.topic.clone(), commit.partition))?;
+        is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own.offset)
+    }
+
+    fn begin_commit(
+        &self,
+        group_id: &Str,
+        commits: &[Commit],
+        stays_local: impl Fn(&Commit) -> bool,
+        pending: &mut Pending,
+    ) {
+        let image = self.image();
+        for commits in commits.chunks(OFFSETS_AT_ONCE) {
+            let topics = commits.chunk_by(|a, b| a.topic == b.topic).filter_map(|of_topic| {
+                let partitions = of_topic.iter().map(|it| CommitPartition {
+                    partition: it.partition,
+                    offset: it.offset,
+                    leader_epoch: if stays_local(it) { CommitPartition::LOCAL } else { NO_EPOCH },
+                    metadata: Some(it.metadata.detached()),
+                });
+                let topic = image.topic(&of_topic[0].topic)?;
+                Some(CommitTopic { name: topic.name.clone(), topic_id: topic.id, partitions: partitions.collect() })
+            });
+            let command = Command::CommitOffsets(CommitOffsets {
+                group_id: group_id.detached(),
+                generation: -1,
+                member_id: Str::EMPTY,
+                instance_id: None,
+                retention_ms: None,
+                reports_missing_group: false,
+                transaction: None,
+                topics: topics.collect(),
+            });
+            pending.push((group_id.clone(), self.parts.groups.submit(group_id, self.offsets_partitions(), command)));
+        }
+    }
+}
+
+async fn finish_commits(pending: Pending) -> Vec<Str> {
+    let mut problems = Vec::new();
+    for (id, asked) in pending {
+        let error = match asked {
+            Ok(asked) => match asked.await {
+                Answer::CommitOffsets(topics) => {
+                    topics.iter().flat_map(|it| &it.partitions).map(|it| it.error).find(|it| !it.is_none())
+                }
+                Answer::DeleteOffsets(it) => {
+                    let errors = it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error);
+                    errors.chain([it.error]).find(|it| !it.is_none())
+                }
+                Answer::Done(code) => Some(code),
+                _ => Some(ErrorCode::UnknownServerError),
+            },
+            Err(code) => Some(code),
+        };
+        problems.extend(error.map(|code| Str::from(format!("cannot update the offsets of group {id}: {code}"))));
+    }
+    problems
+}

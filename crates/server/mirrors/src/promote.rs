@@ -1,0 +1,303 @@
+//! Starts a switch. A failover does so at once. A promotion first checks that nothing would be lost, and otherwise
+//! returns the blockers and leaves the mirror running. The caller repeats its request until there are none.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metadata::image::mirror::{TopicState, key};
+use types::{Offset, Str};
+use wire::mirror_report::Replica;
+use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
+
+use super::describe::{describe, describe_topic, divergence};
+use super::gather::{Gathered, task};
+use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
+use super::settings::Patterns;
+use super::source::{EARLIEST, Source};
+use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
+use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
+use super::{Key, Mirrors, Result, cleanup, gaps, invalid, source_groups, topics};
+
+/// How long one request waits for the topics to become writable.
+const STOP_WAIT: Duration = Duration::from_secs(2);
+
+/// The topics of a request.
+struct Selection(Option<Patterns>);
+
+impl Selection {
+    fn includes(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|patterns| patterns.matches(topic))
+    }
+
+    /// Those whose switch has not started.
+    fn pending(&self, view: &View) -> Vec<LocalTopic> {
+        let is_pending = |it: &&LocalTopic| !matches!(it.stored.state(), TopicState::Stopping | TopicState::Stopped);
+        view.topics.values().filter(|it| self.includes(&it.image.name)).filter(is_pending).cloned().collect()
+    }
+}
+
+impl Mirrors {
+    pub(super) async fn switch(
+        &self,
+        mut view: View,
+        request: &MirrorRequest,
+        is_planned: bool,
+    ) -> Result<MirrorResponse> {
+        let selection = Selection(
+            Some(&request.topics).filter(|it| !it.is_empty()).map(|it| Patterns::parse("--topics", it)).transpose()?,
+        );
+        if selection.0.is_some() && !view.topics.keys().any(|name| selection.includes(name)) {
+            return Err(invalid(format!("no topic of mirror {} matches `{}`", view.name, request.topics)));
+        }
+        let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
+        let (mut response, stops_mirror) =
+            (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
+        let mut may_respond = true;
+        if stops_mirror || !selection.pending(&view).is_empty() {
+            let status = match &mut source {
+                Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
+                None => {
+                    let ends = match self.source(&view.name, &view.stored) {
+                        Ok(mut source) if !request.dry_run => last_round(self, &view.name, &mut source).await,
+                        _ => BTreeMap::new(),
+                    };
+                    (view, may_respond) = (self.view(&request.name), !ends.is_empty());
+                    if view.version == 0 {
+                        return Err(invalid(format!("mirror {} has been deleted", view.name)));
+                    }
+                    let mut status = self.status(&view).await;
+                    status.source_ends.extend(ends);
+                    status
+                }
+            };
+            let described = selection.pending(&view).into_iter().map(|it| describe_topic(&it, "", &status));
+            for name in described.filter(|it| it.state == TopicState::Failed.name()).map(|it| it.name) {
+                let note =
+                    format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
+                response.notes.push(note.into());
+            }
+            if !is_planned {
+                response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
+            }
+            if request.dry_run || !response.blockers.is_empty() {
+                return Ok(respond(response, &view, &status, &selection));
+            }
+            let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
+            update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
+            tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
+            self.update(&mut view, update).await?;
+        }
+        let names: Vec<Str> = view.topics.keys().filter(|name| selection.includes(name)).cloned().collect();
+        let are_writable =
+            self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
+        let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
+        if is_done && !is_planned && !request.dry_run {
+            if may_respond {
+                self.try_confirm_cleanup(&view.name).await;
+            }
+            // In a failover, this field is `--accept-retention`.
+            if request.truncate {
+                self.accept_cleanup(&view.name, &selection).await?;
+            }
+        }
+        // A broker reports only when it has the same metadata, and so accepts writes.
+        let view = self.view(&view.name);
+        response.notes.extend(cleanup::suspension_warning(&view));
+        let mut status = self.status(&view).await;
+        response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
+        if !is_done {
+            response.blockers.push(
+                status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()),
+            );
+        } else if let Some(source) = &mut source {
+            // Nothing fences the source, so a producer may have written after the last check.
+            let topics = source.metadata(Some(&names)).await.unwrap_or_default();
+            let ends = source.end_offsets(&same_topics(&view, &topics)).await;
+            let mut keys = names.iter().filter_map(|name| view.topics.get(name)).flat_map(LocalTopic::keys);
+            if let Some((topic, number)) = keys.find(|key| !ends.contains_key(key)) {
+                response.notes.push(
+                    format!(
+                        "cannot check {topic}-{number} for late writes at the source: run `vltava cluster health` later"
+                    )
+                    .into(),
+                );
+            }
+            status.source_ends.extend(ends);
+        }
+        Ok(respond(response, &view, &status, &selection))
+    }
+
+    pub(super) async fn try_confirm_cleanup(&self, name: &str) {
+        let mut view = self.view(name);
+        if let Ok(mut source) = self.source(name, &view.stored) {
+            tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(self.confirm_cleanup(&mut source, &mut view))).await;
+        }
+    }
+
+    async fn accept_cleanup(&self, name: &str, selection: &Selection) -> Result<()> {
+        let mut view = self.view(name);
+        let topics = cleanup::suspended(&view).into_iter().filter(|it| selection.includes(&it.image.name));
+        let updates: Vec<_> = topics.map(|it| it.update(vec![removal(key::CLEANUP_SUSPENDED)])).collect();
+        if updates.is_empty() { Ok(()) } else { self.update(&mut view, of_topics(updates)).await }
+    }
+
+    fn stopping(&self, topics: &[LocalTopic], status: &Gathered, is_planned: bool) -> MirrorUpdate {
+        let updates = topics.iter().map(|topic| {
+            let described = describe_topic(topic, "", status);
+            let ends: Vec<Offset> = described.partitions.iter().map(|it| it.source_end_offset).collect();
+            let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
+            entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
+            entries.extend(topic.replace_offsets(key::GROUPS, &[]));
+            entries.extend((!is_planned).then(|| entry(key::CLEANUP_SUSPENDED, true)));
+            entries.extend([
+                entry(key::LAG_MS, described.lag_ms),
+                entry(key::COMPLETE_MS, self.now_ms()),
+                removal(key::ERROR),
+            ]);
+            topic.enter(TopicState::Stopping, entries)
+        });
+        of_topics(updates.collect())
+    }
+
+    /// Copies what is left, and adds the reasons against a promotion to the response.
+    async fn prepare(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        selection: &Selection,
+        request: &MirrorRequest,
+        response: &mut MirrorResponse,
+    ) -> Result<Gathered> {
+        if view.state() == PAUSED {
+            return Err(invalid(format!("the mirror is paused: run `vltava mirrors resume {}` first", view.name)));
+        }
+        let (mut topics, blockers) = (topics::list(source, view).await?, &mut response.blockers);
+        topics.retain(|name, _| selection.includes(name));
+        blockers.extend(self.follow_source(source, view, &topics, true).await?.into_iter().map(|it| it.1));
+        let (pending, mut topics) = (selection.pending(view), same_topics(view, &topics));
+        topics.retain(|name, _| view.image.read_only_topic(name).is_some());
+        let (ends, mut status) = (source.end_offsets(&topics).await, self.status(view).await);
+        status.source_ends.extend(ends.clone());
+        for topic in &pending {
+            let described = describe_topic(topic, "", &status);
+            if described.state == TopicState::Failed.name() {
+                return Err(invalid(format!("topic {} has failed: {}", described.name, described.error)));
+            }
+            let reason = match described.state == TopicState::Mirroring.name() {
+                true => topic
+                    .keys()
+                    .iter()
+                    .find_map(|key| blocker(key, ends.get(key), status.leaders.get(key), request.quiet_ms)),
+                false => Some(format!("topic {} is {}; {}", described.name, described.state, described.error)),
+            };
+            blockers.extend(reason.map(Str::from).or_else(|| gaps::warning(topic)));
+        }
+        if blockers.is_empty() && !request.dry_run {
+            // From the next version on, no older copy of the offsets can overwrite the final one.
+            self.update(view, MirrorUpdate::default()).await?;
+        }
+        let groups = self.check_groups(source, view, &pending, &ends, response).await?;
+        let starts = source.offsets_at(&topics, EARLIEST).await;
+        for topic in &pending {
+            let keeps_more = |key: &&Key| {
+                let own = status.leaders.get(*key).filter(|_| source.settings.follows_log_start);
+                own.zip(starts.get(*key)).is_some_and(|(own, start)| own.log_start_offset < *start)
+            };
+            if let Some((name, number)) = topic.keys().iter().find(keeps_more) {
+                let cause = format!("{name}-{number} still has records that the source has deleted");
+                response.blockers.push(format!("{cause}: wait, or keep them with log.start.follow=false").into());
+            }
+            let deleted = |key: &Key| Some((status.leaders.get(key)?.log_start_offset - starts.get(key)?).max(0));
+            if let count @ 1.. = topic.keys().iter().filter_map(deleted).sum::<i64>() {
+                let name = &topic.image.name;
+                response.notes.push(
+                    format!("retention has deleted {count} old records of {name} here that the source still has")
+                        .into(),
+                );
+            }
+        }
+        if response.blockers.is_empty() && !request.dry_run {
+            let copied = self.copy_offsets(view, COMMIT_FINAL, &[], groups.clone()).await?;
+            response.notes.extend(copied.notes);
+            response.blockers.extend(copied.problems);
+            response.blockers.extend(self.flush(view, &pending, &ends).await);
+            // A consumer that assigns its own partitions is no member of its group.
+            if source_groups::read(source, &ends, true).await.groups != groups
+                || source.end_offsets(&topics).await != ends
+            {
+                response
+                    .blockers
+                    .push("the source still receives records or offsets: stop its producers and consumers".into());
+            }
+        }
+        Ok(status)
+    }
+
+    /// Returns the source's group offsets, and adds the reasons why they may be incomplete or still change.
+    async fn check_groups(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        topics: &[LocalTopic],
+        ends: &BTreeMap<Key, Offset>,
+        response: &mut MirrorResponse,
+    ) -> Result<Vec<wire::mirror_task::Group>> {
+        let found = source_groups::read(source, ends, true).await;
+        response.notes.extend(found.notes);
+        response.blockers.extend(found.problems);
+        for id in found.groups.iter().filter(|it| it.is_active).map(|it| &it.group_id) {
+            response
+                .blockers
+                .push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
+        }
+        let at_source: BTreeMap<_, _> = found.groups.iter().map(|it| (&it.group_id, &it.commits)).collect();
+        let mut local = Vec::new();
+        for id in self.gather_from_coordinators(view, &task(view, GROUPS, names_of(topics))).await?.group_ids {
+            if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
+                let error = source_groups::find_coordinator(source, &id).await.err();
+                response.blockers.extend(error.map(|it| Str::from(format!("group {id}: {}", it.message))));
+            }
+            if source.settings.selects_group(&id) {
+                let commits = at_source.get(&id).map(|it| it.to_vec()).unwrap_or_default();
+                local.push(wire::mirror_task::Group { group_id: id, commits, ..Default::default() });
+            }
+        }
+        if response.blockers.is_empty() {
+            let compared = self.copy_offsets(view, COMPARE, &names_of(topics), local).await?;
+            response.notes.extend(compared.notes);
+            response.blockers.extend(compared.problems);
+        }
+        Ok(found.groups)
+    }
+
+    /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
+    async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
+        let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
+        let (key, _) =
+            ends.iter().find(|(key, end)| flushed.leaders.get(*key).is_none_or(|it| it.committed_end != **end))?;
+        let reason = flushed.leaders.get(key).map_or("no leader has responded", |it| it.error.as_str());
+        Some(format!("{}-{} is not durable here yet: {reason}", key.0, key.1).into())
+    }
+}
+
+fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, quiet_ms: i64) -> Option<String> {
+    let reason = match source_end.copied().zip(leader) {
+        None => "has no leader at the source".to_owned(),
+        Some((end, it)) if it.high_watermark < end => format!("is {} records behind", end - it.high_watermark),
+        Some((_, it)) if it.source_end_offset < 0 => "has not been compared with the source yet".to_owned(),
+        Some((end, it)) if it.log_end_offset != end || it.idle_ms < quiet_ms => {
+            "has not been idle at the source for long enough: stop its producers".to_owned()
+        }
+        Some((end, it)) if it.last_stable_offset < end => {
+            "has an open transaction: let it end at the source".to_owned()
+        }
+        Some(_) => return None,
+    };
+    Some(format!("{}-{} {reason}", key.0, key.1))
+}
+
+fn respond(response: MirrorResponse, view: &View, status: &Gathered, selection: &Selection) -> MirrorResponse {
+    let mut mirror = describe(view, status);
+    mirror.topics.retain(|topic| selection.includes(&topic.name));
+    MirrorResponse { mirrors: vec![mirror], ..response }
+}

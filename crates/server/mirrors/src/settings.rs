@@ -1,0 +1,213 @@
+//! The settings of a mirror: a client's keys for the source, and the keys that select what is copied.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use config::secrets::{MASK, Masker};
+use metadata::image::Configs;
+use metadata::image::mirror::key;
+use regex::{RegexSet, RegexSetBuilder};
+use security::jaas::LoginModule;
+use types::Str;
+use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
+
+use super::{Result, invalid};
+
+pub(super) const ALLOWED_LOCATIONS: &str = "vltava.mirror.allowed.locations";
+/// The compiled size of the patterns of one key.
+const MAX_PATTERN_BYTES: usize = 4 << 20;
+
+/// The mirror's own keys with their defaults. All others are the client's.
+const KEYS: &[(&str, &str)] = &[
+    ("topics.include", ".*"),
+    ("topics.exclude", ""),
+    ("groups.include", ".*"),
+    ("groups.exclude", ""),
+    ("topic.properties.exclude", ""),
+    ("schemas.topic", "_schemas"),
+    ("acls.sync", "false"),
+    ("replication.factor", "-1"),
+    ("bytes.per.second", "0"),
+    ("sync.interval.ms", "5000"),
+    ("log.start.follow", "true"),
+    ("compaction.gaps.allowed", "false"),
+    (key::SOURCE_CLUSTER, ""),
+];
+
+/// The client's keys whose values are shown.
+const PUBLIC: &[&str] = &["bootstrap.servers", "client.id", "security.protocol", "sasl.mechanism"];
+
+/// Regular expressions for whole names.
+#[derive(Clone)]
+pub(super) struct Patterns(RegexSet);
+
+impl Patterns {
+    /// Commas separate the patterns, except inside braces and brackets.
+    pub(super) fn parse(key: &str, list: &str) -> Result<Patterns> {
+        let mut depth = 0;
+        let patterns = list.split(|character| {
+            depth += i32::from(matches!(character, '{' | '[')) - i32::from(matches!(character, '}' | ']'));
+            character == ',' && depth <= 0
+        });
+        let anchored = patterns.map(str::trim).filter(|it| !it.is_empty()).map(|it| format!("^(?s:{it})$"));
+        let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
+        set.map(Patterns)
+            .map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
+    }
+
+    pub(super) fn matches(&self, name: &str) -> bool {
+        self.0.is_match(name)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct MirrorSettings {
+    pub(super) client: ClientConfig,
+    pub(super) warnings: Vec<KeyWarning>,
+    /// Empty until the source has been reached.
+    pub(super) source_cluster: Str,
+    /// Included and excluded names.
+    topics: [Patterns; 2],
+    groups: [Patterns; 2],
+    schemas_topic: Str,
+    pub(super) excluded_configs: Patterns,
+    pub(super) copies_acls: bool,
+    pub(super) replication_factor: i16,
+    /// For each broker; 0 is unlimited.
+    pub(super) bytes_per_second: i64,
+    pub(super) sync_interval: Duration,
+    pub(super) follows_log_start: bool,
+    pub(super) allows_compaction_gaps: bool,
+}
+
+impl MirrorSettings {
+    /// `allowed` are the files and URLs that this broker lets a mirror use.
+    pub(super) fn parse(name: &str, stored: &Configs, allowed: &[String]) -> Result<MirrorSettings> {
+        let text = |key: &str| {
+            let default = KEYS.iter().find(|it| it.0 == key).map_or("", |it| it.1);
+            stored.get(key).map_or(default, |value| value.trim())
+        };
+        let wrong =
+            |key: &str, expected: &str| invalid(format!("{key} cannot be `{}`: expected {expected}", text(key)));
+        let patterns = |key: &str| Patterns::parse(key, text(key));
+        let flag = |key: &str| text(key).to_ascii_lowercase().parse::<bool>().map_err(|_| wrong(key, "true or false"));
+        let number = |key: &str, range: RangeInclusive<i64>| {
+            let expected = format!("a number from {} to {}", range.start(), range.end());
+            text(key).parse::<i64>().ok().filter(|it| range.contains(it)).ok_or_else(|| wrong(key, &expected))
+        };
+        // Only a configuration with TLS or SASL reads its files when it is parsed.
+        check_locations(&client_config(name, stored, Some(("security.protocol", "PLAINTEXT")))?.0, stored, allowed)?;
+        let (client, warnings) = client_config(name, stored, None)?;
+        Ok(MirrorSettings {
+            client,
+            warnings,
+            source_cluster: text(key::SOURCE_CLUSTER).into(),
+            topics: [patterns("topics.include")?, patterns("topics.exclude")?],
+            groups: [patterns("groups.include")?, patterns("groups.exclude")?],
+            schemas_topic: text("schemas.topic").into(),
+            excluded_configs: patterns("topic.properties.exclude")?,
+            copies_acls: flag("acls.sync")?,
+            replication_factor: number("replication.factor", -1..=i16::MAX.into())? as i16,
+            bytes_per_second: number("bytes.per.second", 0..=i64::MAX)?,
+            sync_interval: tasks::millis(number("sync.interval.ms", 100..=600_000)?),
+            follows_log_start: flag("log.start.follow")?,
+            allows_compaction_gaps: flag("compaction.gaps.allowed")?,
+        })
+    }
+
+    /// Names that start with two underscores belong to brokers and their vendors.
+    pub(super) fn selects_topic(&self, name: &str) -> bool {
+        let [included, excluded] = &self.topics;
+        (included.matches(name) || self.schemas_topic == name) && !excluded.matches(name) && !name.starts_with("__")
+    }
+
+    pub(super) fn selects_group(&self, id: &str) -> bool {
+        self.groups[0].matches(id) && !self.groups[1].matches(id)
+    }
+}
+
+fn client_config(name: &str, stored: &Configs, last: Option<(&str, &str)>) -> Result<(ClientConfig, Vec<KeyWarning>)> {
+    let client_id = format!("vltava-mirror-{name}");
+    // A fixed socket buffer would limit the throughput over a long distance.
+    let defaults = [("client.id", client_id.as_str()), ("receive.buffer.bytes", "-1")];
+    let given = stored.iter().filter(|(key, _)| is_client_key(key)).map(|(key, value)| (key.as_str(), value.as_str()));
+    let pairs = defaults.into_iter().filter(|(key, _)| !stored.contains_key(*key)).chain(given).chain(last);
+    let (config, warnings) = AdminConfig::from_properties(pairs).map_err(|error| invalid(error.to_string()))?;
+    if config.client.bootstrap_servers.is_empty() {
+        return Err(invalid("`bootstrap.servers` of the source is not set"));
+    }
+    Ok((config.client, warnings))
+}
+
+/// A request must not make the broker read a file or call a URL that its operator has not listed (CVE-2025-27817).
+fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
+    let mut used = vec![
+        ("ssl.truststore.location", client.ssl_truststore_location.clone()),
+        ("ssl.keystore.location", client.ssl_keystore_location.clone()),
+        ("ssl.certificate.location", client.ssl_certificate_location.clone()),
+        ("ssl.key.location", client.ssl_key_location.clone()),
+        ("sasl.oauthbearer.token.endpoint.url", client.sasl_token_endpoint.clone()),
+    ];
+    let modules =
+        stored.get("sasl.jaas.config").into_iter().flat_map(|text| LoginModule::parse(text.trim()).unwrap_or_default());
+    let files = modules.flat_map(|module| module.options).filter(|(name, _)| name.ends_with(".location"));
+    used.extend(files.map(|(_, path)| ("a location in sasl.jaas.config", Some(path))));
+    match used.iter().find(|(_, value)| value.as_ref().is_some_and(|value| !allowed.contains(value))) {
+        Some((key, _)) => {
+            Err(invalid(format!("{key} is not allowed: add its value to {ALLOWED_LOCATIONS} on every broker")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn is_state_key(name: &str) -> bool {
+    name == key::STATE || name == key::VERSION
+}
+
+pub(super) fn is_client_key(name: &str) -> bool {
+    !is_state_key(name) && KEYS.iter().all(|(key, _)| *key != name)
+}
+
+pub(super) fn without_state(stored: &Configs) -> Configs {
+    stored.iter().filter(|(name, _)| !is_state_key(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// A value as responses show it.
+pub(super) fn shown(name: &str, value: &str) -> String {
+    if is_client_key(name) && !PUBLIC.contains(&name) { MASK.to_owned() } else { Masker::default().mask(name, value) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(pairs: &[(&str, &str)], allowed: &[String]) -> Result<MirrorSettings> {
+        let pairs = pairs.iter().chain(&[("bootstrap.servers", "source:9092")]);
+        MirrorSettings::parse("m", &pairs.map(|(key, value)| (Str::from(*key), Str::from(*value))).collect(), allowed)
+    }
+
+    #[test]
+    fn patterns_match_whole_names() {
+        let settings =
+            parse(&[("topics.include", "a{1,2}, orders.*|b,__.*"), ("topics.exclude", ".*-old")], &[]).unwrap();
+        let names = ["aa", "aaa", "orders", "xorders", "orders-old", "b", "ab", "_schemas", "__consumer_offsets"];
+        let selected: Vec<_> = names.into_iter().filter(|name| settings.selects_topic(name)).collect();
+        assert_eq!(selected, ["aa", "orders", "b", "_schemas"]);
+        assert!(parse(&[("topics.include", "*")], &[]).is_err());
+    }
+
+    #[test]
+    fn files_and_urls_must_be_listed_by_the_broker() {
+        let jaas = r#"x.LoginModule required ssl.keystore.location="/listed";"#;
+        let keys =
+            ["ssl.truststore.location", "ssl.ca.location", "ssl.key.location", "sasl.oauthbearer.token.endpoint.url"];
+        for pair in keys.map(|key| (key, "/listed")).into_iter().chain([("sasl.jaas.config", jaas)]) {
+            assert!(
+                parse(&[pair, ("security.protocol", "SSL")], &[])
+                    .is_err_and(|error| error.message.contains(ALLOWED_LOCATIONS)),
+                "{pair:?}"
+            );
+            assert!(parse(&[pair], &["/listed".to_owned()]).is_ok(), "{pair:?}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Requests to the source cluster. Every new connection first checks the cluster id.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::Refusal;
+use replicas::peers::{Address, Connection, PeerError, Peers, Role};
+use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Offset, Str};
+use wire::metadata_response::Topic;
+use wire::{ListOffsetsRequest, MetadataRequest, Request, list_offsets_request, metadata_request};
+
+use super::settings::MirrorSettings;
+use super::{Key, Result, unavailable};
+
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST: i64 = -2;
+
+/// The source's topics by name, including those with an error.
+pub(super) type SourceTopics = BTreeMap<Str, Topic>;
+
+/// One task's connections to the source.
+pub(super) struct Source {
+    pub(super) settings: Arc<MirrorSettings>,
+    pub(super) cluster_id: Str,
+    pub(super) brokers: BTreeMap<NodeId, Address>,
+    peers: Peers,
+    idle: BTreeMap<Address, Connection>,
+    /// Metadata requests go to each broker in turn, so that one with stale metadata does no lasting harm.
+    turn: usize,
+    /// The broker that sent the last metadata.
+    pub(super) any: Address,
+}
+
+pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
+    match error {
+        PeerError::Misconfigured(reason) => super::invalid(format!("the source: {reason}")),
+        PeerError::Unsupported(api) => Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            format!("the source does not support {api}: it must be Kafka 2.8 or later"),
+        ),
+        PeerError::Unreachable(reason) => unavailable(format!("cannot reach the source: {reason}")),
+        error => unavailable(format!("cannot reach the source at {address}: {error}")),
+    }
+}
+
+/// Turns the source's error code into an error. `right` is the ACL that the request needs.
+pub(super) fn check(code: i16, right: &str) -> Result<()> {
+    use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+    match ErrorCode::from_code(code) {
+        ErrorCode::None => Ok(()),
+        code @ (TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
+            Err(super::invalid(format!("the source returned {code}: grant the mirror's principal {right}")))
+        }
+        code => Err(unavailable(format!("the source returned {code}"))),
+    }
+}
+
+fn parse_address(text: &str) -> Option<Address> {
+    let (host, port) = text.rsplit("://").next()?.trim().rsplit_once(':')?;
+    Some(Address { host: host.trim_matches(['[', ']']).into(), port: port.parse().ok()? })
+}
+
+impl Source {
+    pub(super) fn new(peers: &Peers, settings: MirrorSettings) -> Source {
+        Source::over(peers.foreign(&settings.client), Arc::new(settings))
+    }
+
+    fn over(peers: Peers, settings: Arc<MirrorSettings>) -> Source {
+        let (cluster_id, any) = (settings.source_cluster.clone(), Address { host: Str::EMPTY, port: 0 });
+        Source { settings, cluster_id, brokers: BTreeMap::new(), peers, idle: BTreeMap::new(), turn: 0, any }
+    }
+
+    /// The same source for another task.
+    pub(super) fn fork(&self) -> Source {
+        Source::over(self.peers.clone(), self.settings.clone())
+    }
+
+    /// Takes the idle connection to a broker, or opens one.
+    pub(super) async fn connect(&mut self, address: &Address) -> Result<Connection> {
+        if let Some(mut idle) = self.idle.remove(address)
+            && idle.is_usable()
+        {
+            return Ok(idle);
+        }
+        let peers = &self.peers;
+        let open = async {
+            let mut connection = peers.connect(Role::Broker, address).await?;
+            let response = connection.ask(&metadata_request(Some(&[]))).await?;
+            Ok((connection, response.cluster_id.unwrap_or_default().detached()))
+        };
+        let opened = tasks::timeout(REQUEST_TIMEOUT, open).await.unwrap_or(Err(PeerError::TimedOut));
+        let (connection, found) = opened.map_err(|error| failure(address, &error))?;
+        if !self.cluster_id.is_empty() && found != self.cluster_id {
+            let message = format!(
+                "{address} belongs to cluster {found}, but the source is cluster {}: correct the address with `vltava \
+                 mirrors alter --source` and run `vltava mirrors resume`, or keep the copy with `vltava mirrors failover`",
+                self.cluster_id
+            );
+            return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
+        }
+        self.cluster_id = found;
+        Ok(connection)
+    }
+
+    pub(super) fn release(&mut self, address: &Address, mut connection: Connection) {
+        connection.release_buffer();
+        self.idle.insert(address.clone(), connection);
+    }
+
+    pub(super) async fn ask<R: Request>(&mut self, address: &Address, request: &R) -> Result<R::Response> {
+        let mut connection = self.connect(address).await?;
+        let response = tasks::timeout(REQUEST_TIMEOUT, connection.ask(request)).await;
+        let response = response.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| failure(address, &error))?;
+        self.release(address, connection);
+        Ok(response)
+    }
+
+    /// Describes these topics, or all, and learns the brokers. INCONSISTENT_CLUSTER_ID means that no broker of the source
+    /// has responded, and that every bootstrap address belongs to another cluster.
+    pub(super) async fn metadata(&mut self, names: Option<&[Str]>) -> Result<SourceTopics> {
+        let mut addresses: Vec<Address> = self.brokers.values().cloned().collect();
+        let mut bootstrap =
+            Vec::from_iter(self.settings.client.bootstrap_servers.iter().filter_map(|it| parse_address(it)));
+        addresses.extend(bootstrap.iter().cloned());
+        let (request, deadline) = (metadata_request(names), tasks::now() + 2 * REQUEST_TIMEOUT);
+        let mut error = unavailable("`bootstrap.servers` of the source has no host:port");
+        for _ in 0..addresses.len() {
+            self.any = addresses[self.turn % addresses.len()].clone();
+            self.turn = self.turn.wrapping_add(1);
+            match self.ask(&self.any.clone(), &request).await {
+                Ok(response) => {
+                    let brokers = response.brokers.iter();
+                    self.brokers = brokers
+                        .map(|it| (it.node_id, Address { host: it.host.detached(), port: it.port as u16 }))
+                        .collect();
+                    self.idle.retain(|address, _| addresses.contains(address));
+                    return Ok(response.topics.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect());
+                }
+                Err(next) if next.code == ErrorCode::InconsistentClusterId => {
+                    bootstrap.retain(|address| *address != self.any);
+                    error = if bootstrap.is_empty() { next } else { super::invalid(next.message) };
+                }
+                // A wrong password or cluster says more than a broker that is down.
+                Err(next) if error.code == ErrorCode::BrokerNotAvailable => error = next,
+                Err(_) => {}
+            }
+            if tasks::now() > deadline {
+                break;
+            }
+        }
+        Err(error)
+    }
+
+    /// The high watermarks of these topics. Partitions without an available leader are left out.
+    pub(super) async fn end_offsets(&mut self, topics: &SourceTopics) -> BTreeMap<Key, Offset> {
+        self.offsets_at(topics, LATEST).await
+    }
+
+    pub(super) async fn offsets_at(&mut self, topics: &SourceTopics, timestamp: i64) -> BTreeMap<Key, Offset> {
+        let mut by_leader: BTreeMap<Address, Vec<(Key, LeaderEpoch)>> = BTreeMap::new();
+        for (name, topic) in topics {
+            for partition in &topic.partitions {
+                if let Some(leader) = self.brokers.get(&partition.leader_id) {
+                    let key = (name.clone(), partition.partition_index);
+                    by_leader.entry(leader.clone()).or_default().push((key, partition.leader_epoch));
+                }
+            }
+        }
+        let mut ends = BTreeMap::new();
+        for (leader, partitions) in by_leader {
+            ends.extend(self.list_offsets(&leader, &partitions, timestamp).await.unwrap_or_default());
+        }
+        ends
+    }
+
+    /// Partitions with an error are left out.
+    pub(super) async fn list_offsets(
+        &mut self,
+        leader: &Address,
+        partitions: &[(Key, LeaderEpoch)],
+        timestamp: i64,
+    ) -> Result<BTreeMap<Key, Offset>> {
+        let response = self.ask(leader, &list_offsets_request(partitions, timestamp)).await?;
+        let mut offsets = BTreeMap::new();
+        for topic in response.topics {
+            let (name, found) =
+                (topic.name.detached(), topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0));
+            offsets.extend(found.map(|it| ((name.clone(), it.partition_index), it.offset)));
+        }
+        Ok(offsets)
+    }
+}
+
+pub(super) fn metadata_request(names: Option<&[Str]>) -> MetadataRequest {
+    let topic = |name: &Str| metadata_request::Topic { name: Some(name.clone()), ..Default::default() };
+    let topics = names.map(|names| names.iter().map(topic).collect());
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+}
+
+fn list_offsets_request(partitions: &[(Key, LeaderEpoch)], timestamp: i64) -> ListOffsetsRequest {
+    let topics = partitions.chunk_by(|a, b| a.0.0 == b.0.0).map(|of_topic| {
+        let partitions = of_topic.iter().map(|((_, number), epoch)| list_offsets_request::Partition {
+            partition_index: *number,
+            current_leader_epoch: *epoch,
+            timestamp,
+            ..Default::default()
+        });
+        list_offsets_request::Topic {
+            name: of_topic[0].0.0.clone(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
+    let timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
+    ListOffsetsRequest { replica_id: NO_NODE, topics: topics.collect(), timeout_ms, ..Default::default() }
+}

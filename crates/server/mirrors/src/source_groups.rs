@@ -1,0 +1,160 @@
+//! Reads the groups of the source, and their committed offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use replicas::peers::{Address, Connection, PeerError};
+use types::{ErrorCode, Offset, Str};
+use wire::mirror_task::{Commit, Group};
+use wire::{ApiKey, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
+
+use super::source::{self, REQUEST_TIMEOUT, Source, SourceTopics};
+use super::{Key, Result};
+
+/// OffsetFetch requests in flight.
+const GROUPS_AT_ONCE: usize = 50;
+/// The last version for one group. It is the first that can wait for transactions.
+const OFFSET_FETCH_VERSION: i16 = 7;
+const FIND_COORDINATOR_VERSION: i16 = 2;
+const GROUP_RIGHT: &str = "Describe on the group, or add the group to groups.exclude";
+
+/// The groups of the source.
+#[derive(Default)]
+pub(super) struct SourceGroups {
+    pub(super) groups: Vec<Group>,
+    /// All selected groups, also those without offsets.
+    pub(super) listed: BTreeSet<Str>,
+    /// What is not copied.
+    pub(super) notes: Vec<Str>,
+    /// Why offsets may be missing.
+    pub(super) problems: Vec<Str>,
+}
+
+/// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an offset
+/// that an open transaction may still change is a problem.
+pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {
+    let mut found = SourceGroups::default();
+    for address in source.brokers.clone().into_values() {
+        if let Err(error) = read_broker(source, &address, ends, is_final, &mut found).await {
+            found.problems.push(format!("cannot read the group offsets: {}", error.message).into());
+        }
+    }
+    if found.listed.is_empty() && found.problems.is_empty() {
+        found.notes.push(
+            "the source shows no group: if it has consumers, grant the mirror's principal Describe on their groups"
+                .into(),
+        );
+    }
+    found
+}
+
+/// ListGroups silently omits a group that has no coordinator or may not be described. FindCoordinator reports both.
+pub(super) async fn find_coordinator(source: &mut Source, id: &Str) -> Result<Address> {
+    let (address, request) = (source.any.clone(), FindCoordinatorRequest { key: id.clone(), ..Default::default() });
+    let mut connection = source.connect(&address).await?;
+    let response = tasks::timeout(REQUEST_TIMEOUT, connection.ask_version(FIND_COORDINATOR_VERSION, &request)).await;
+    let response = response.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
+    source.release(&address, connection);
+    source::check(response.error_code, GROUP_RIGHT)?;
+    Ok(Address { host: response.host.detached(), port: response.port as u16 })
+}
+
+/// Reads one group's offsets from its coordinator, and then that broker's metadata of the topics.
+pub(super) async fn read_one(
+    source: &mut Source,
+    id: &Str,
+    topics: &[Str],
+    ends: &BTreeMap<Key, Offset>,
+) -> Result<(Group, SourceTopics)> {
+    let address = find_coordinator(source, id).await?;
+    let mut connection = source.connect(&address).await?;
+    let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), false)).await;
+    let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
+    source.release(&address, connection);
+    let mut group = Group { group_id: id.clone(), ..Group::default() };
+    for response in responses.into_iter().filter(|it| it.error_code != ErrorCode::GroupIdNotFound.code()) {
+        group.commits = commits_of(response, ends)?;
+    }
+    let described = source.ask(&address, &source::metadata_request(Some(topics))).await?.topics;
+    Ok((group, described.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect()))
+}
+
+async fn read_broker(
+    source: &mut Source,
+    address: &Address,
+    ends: &BTreeMap<Key, Offset>,
+    is_final: bool,
+    found: &mut SourceGroups,
+) -> Result<()> {
+    let mut listed = source.ask(address, &ListGroupsRequest::default()).await?;
+    source::check(listed.error_code, "Describe on the groups")?;
+    listed.groups.retain(|it| source.settings.selects_group(&it.group_id));
+    listed.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    found.listed.extend(listed.groups.iter().map(|it| it.group_id.clone()));
+    for id in listed.groups.extract_if(.., |it| it.protocol_type == "share").map(|it| it.group_id) {
+        found.notes.push(
+            format!(
+                "the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`"
+            )
+            .into(),
+        );
+    }
+    let mut connection = source.connect(address).await?;
+    for groups in listed.groups.chunks(GROUPS_AT_ONCE) {
+        let ids: Vec<Str> = groups.iter().map(|it| it.group_id.clone()).collect();
+        let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, &ids, is_final)).await;
+        let responses =
+            responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
+        for (group, response) in groups.iter().zip(responses) {
+            let is_active = !["Empty", "Dead", ""].contains(&group.group_state.as_str());
+            match commits_of(response, ends) {
+                Ok(commits) if commits.is_empty() => {}
+                Ok(commits) => found.groups.push(Group {
+                    group_id: group.group_id.clone(),
+                    is_active,
+                    commits,
+                    ..Group::default()
+                }),
+                Err(error) => found.problems.push(format!("group {}: {}", group.group_id, error.message).into()),
+            }
+        }
+    }
+    source.release(address, connection);
+    Ok(())
+}
+
+async fn fetch(
+    connection: &mut Connection,
+    ids: &[Str],
+    is_final: bool,
+) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
+    let (version, mut responses) = (connection.version(ApiKey::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
+    let require_stable = is_final && version == OFFSET_FETCH_VERSION;
+    for id in ids {
+        let request = OffsetFetchRequest { group_id: id.clone(), topics: None, require_stable, ..Default::default() };
+        connection.send(version, &request).await?;
+    }
+    for _ in ids {
+        responses.push(connection.receive::<OffsetFetchRequest>(version).await?);
+    }
+    Ok(responses)
+}
+
+fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
+    source::check(response.error_code, GROUP_RIGHT)?;
+    let mut commits = Vec::new();
+    for topic in response.topics {
+        for it in topic.partitions {
+            let Some((key, end)) = ends.get_key_value(&(topic.name.clone(), it.partition_index)) else { continue };
+            source::check(it.error_code, "Describe on the topic")?;
+            if it.committed_offset >= 0 {
+                commits.push(commit(key, it.committed_offset.min(*end), &it.metadata.unwrap_or_default()));
+            }
+        }
+    }
+    commits.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(commits)
+}
+
+pub(super) fn commit(key: &Key, offset: Offset, metadata: &Str) -> Commit {
+    Commit { topic: key.0.clone(), partition: key.1, offset, metadata: metadata.detached(), ..Commit::default() }
+}

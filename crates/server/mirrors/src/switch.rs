@@ -1,0 +1,122 @@
+//! The coordinator completes the two transitions that need other brokers. Neither needs the source.
+//!
+//! - Stopping to stopped: every leader has sealed its log, and no group is beyond the mirrored records.
+//! - Rewinding to mirroring: every replica has truncated, and no group is beyond the common records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::mirror::{TopicState, key};
+use types::{Offset, Str};
+use wire::mirror_task::Range;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::gather::{Gathered, task};
+use super::local::{CLAMP, REWIND, SEAL, STATUS};
+use super::view::{LocalTopic, REWOUND_MS, entry, names_of, of_topics, offset_entries};
+use super::{Key, Mirrors, Result, Running};
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// A topic's next state with the valid group offsets, or what it waits for.
+type Step = std::result::Result<(TopicUpdate, Vec<Range>), String>;
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
+    let mut backoff = FIRST_BACKOFF;
+    loop {
+        let (changed, mut waiting) = (mirrors.next_image(), Vec::new());
+        if mirrors.is_coordinator(&mirrors.image()) {
+            for state in [TopicState::Stopping, TopicState::Rewinding] {
+                waiting
+                    .extend(advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]));
+            }
+        }
+        let is_done = waiting.is_empty();
+        running.sync.lock().waiting = waiting;
+        if is_done {
+            backoff = FIRST_BACKOFF;
+            changed.await;
+        } else {
+            tasks::timeout(backoff, changed).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
+        }
+    }
+}
+
+/// Moves the topics in this state on. Returns what the others wait for.
+async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec<Str>> {
+    let mut view = mirrors.view(name);
+    let (topics, is_stop) = (view.topics_in(state), state == TopicState::Stopping);
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let reports = mirrors.gather(&view, &task(&view, if is_stop { SEAL } else { STATUS }, names_of(&topics))).await;
+    let (mut updates, mut ranges, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+    for topic in &topics {
+        match if is_stop { sealed(topic, &reports) } else { rewound(topic, &reports) } {
+            Ok((update, valid)) => {
+                updates.push(update);
+                ranges.extend(valid);
+            }
+            Err(reason) => waiting.push(reason.into()),
+        }
+    }
+    if !waiting.is_empty() {
+        waiting.splice(0..0, reports.errors.iter().map(|it| it.message.clone()));
+    }
+    if !updates.is_empty() {
+        let count = updates.len();
+        mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;
+        if !is_stop {
+            updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
+        }
+        mirrors.update(&mut view, of_topics(updates)).await?;
+        tracing::info!(mirror = name, topics = count, "mirrored topics have finished {}", state.name());
+    }
+    Ok(waiting)
+}
+
+pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
+    Range { topic, partition, start_offset, end_offset, ..Range::default() }
+}
+
+fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
+    let (mut ranges, mut aborted) = (Vec::new(), Vec::new());
+    for key in topic.keys() {
+        let leader = reports.leaders.get(&key).ok_or_else(|| format!("{}-{} waits for a leader", key.0, key.1))?;
+        if leader.committed_end < 0 {
+            return Err(format!("{}-{}: {}", key.0, key.1, leader.error));
+        }
+        // The mirrored records are followed by the abort markers and one reset marker.
+        aborted.push((leader.log_end_offset - leader.committed_end - 1).max(0));
+        ranges.push(range(key, leader.log_start_offset, leader.committed_end));
+    }
+    let ends: Vec<Offset> = ranges.iter().map(|it| it.end_offset).collect();
+    let entries = [offset_entries(key::COMMON_ENDS, &ends), offset_entries(key::ABORTED, &aborted)].concat();
+    Ok((topic.enter(TopicState::Stopped, entries), ranges))
+}
+
+fn rewound(topic: &LocalTopic, reports: &Gathered) -> Step {
+    let (ends, removes, mut ranges) =
+        (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
+    for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
+        let (name, common_end) = (format!("{}-{}", key.0, key.1), ends.get(key.1 as usize).copied().unwrap_or(0));
+        for node in &registration.replicas {
+            match reports.log_ends.get(&(*node, key.clone())) {
+                None => return Err(format!("{name} waits for broker {node}: start it, or reassign its replica")),
+                Some(end) if *end <= if removes == "all" { 0 } else { common_end } => {}
+                Some(_) if removes == "nothing" && *node == registration.leader => {
+                    let reason = "a producer wrote to the topic while it was added to the mirror: keep the records with \
+                                  `vltava mirrors failover --topics`, or delete the topic here to copy it again";
+                    return Ok((topic.fail(reason), Vec::new()));
+                }
+                Some(_) => return Err(format!("broker {node} has not saved and truncated {name}: see its log")),
+            }
+        }
+        ranges.push(range(key, 0, common_end));
+    }
+    let mut update = topic.enter(TopicState::Mirroring, Vec::new());
+    update.entries.push(super::view::removal(key::REMOVES));
+    Ok((update, ranges))
+}

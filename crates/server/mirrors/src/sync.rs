@@ -1,0 +1,242 @@
+//! The coordinator's periodic work: topics, configs, ACLs and group offsets follow the source, and the failures that
+//! leaders have found are stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::image::mirror::{TopicState, key};
+use tokio::time::Instant;
+use types::{ErrorCode, Offset, Str};
+use wire::MirrorReport;
+use wire::mirror_report::SourceEnd;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::copy::check_identity;
+use super::describe::divergence;
+use super::gather::Gathered;
+use super::local::{CLAMP, COMMIT};
+use super::source::{Source, SourceTopics};
+use super::view::{ACTIVE, LocalTopic, View, entry, of_topics, offset_entries};
+use super::{Key, Mirrors, Result, Running, acls, source_groups, tombstones, topics};
+
+/// ACLs are compared in one of this many rounds.
+const ROUNDS_PER_FULL: u64 = 6;
+/// How long a request that does not need the source waits for it.
+pub(super) const LAST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_PROBLEMS: usize = 20;
+
+/// What a round copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Only group offsets. A wrong config may be the reason for a failover.
+    Groups,
+    /// Also topics and their configs.
+    Topics,
+    /// Also ACLs.
+    All,
+}
+
+/// The result of the coordinator's last round.
+#[derive(Default)]
+pub(super) struct Status {
+    problems: Vec<Str>,
+    /// What a switch or a rewind is waiting for.
+    pub(super) waiting: Vec<Str>,
+    /// When all group offsets were last copied, and the number of groups.
+    synced: Option<(Instant, usize)>,
+    source_ends: BTreeMap<Key, Offset>,
+    /// The group offsets of some partitions were not copied.
+    omits_partitions: bool,
+}
+
+impl Status {
+    pub(super) fn age(&self) -> Option<Duration> {
+        self.synced.map(|(at, _)| tasks::now() - at)
+    }
+
+    pub(super) fn add_to(&self, report: &mut MirrorReport) {
+        report.problems = self.waiting.iter().chain(&self.problems).take(MAX_PROBLEMS).cloned().collect();
+        report.sync_age_ms = self.age().map_or(-1, |age| age.as_millis() as i64);
+        report.group_count = self.synced.map_or(0, |it| it.1 as i32);
+        let end = |(key, offset): (&Key, &Offset)| SourceEnd {
+            topic: key.0.clone(),
+            partition: key.1,
+            offset: *offset,
+            ..Default::default()
+        };
+        report.source_ends = self.source_ends.iter().map(end).collect();
+    }
+}
+
+impl Running {
+    /// Logs the problems that are new.
+    pub(super) fn set_problems(&self, mut problems: Vec<Str>) {
+        problems.truncate(MAX_PROBLEMS);
+        let mut status = self.sync.lock();
+        for problem in problems.iter().filter(|it| !status.problems.contains(it)) {
+            tracing::warn!(mirror = %self.name, %problem, "a mirror cannot follow its source");
+        }
+        status.problems = problems;
+    }
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    for number in 0..u64::MAX {
+        if !mirrors.is_coordinator(&mirrors.image()) {
+            *running.sync.lock() = Status::default();
+            source = source.fork();
+            mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
+        }
+        let is_full = number.is_multiple_of(ROUNDS_PER_FULL) || !running.sync.lock().problems.is_empty();
+        match round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await {
+            Ok(problems) => running.set_problems(problems),
+            Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
+            Err(_) if mirrors.view(&running.name).state() != ACTIVE => running.set_problems(Vec::new()),
+            Err(error) => running.set_problems(vec![error.message]),
+        }
+        if number.is_multiple_of(ROUNDS_PER_FULL) {
+            keep_offsets(&mirrors, &running).await;
+        }
+        tasks::sleep(source.settings.sync_interval).await;
+    }
+}
+
+/// Copied offsets must not expire while they cannot be copied again. A clamp commits the old ones once more.
+async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
+    let view = mirrors.view(&running.name);
+    let mut topics = view.topics_in(TopicState::Failed);
+    let omits_partitions = running.sync.lock().omits_partitions;
+    if view.state() != ACTIVE || omits_partitions || !running.sync.lock().problems.is_empty() {
+        topics.extend(view.topics_in(TopicState::Mirroring));
+    }
+    let ranges: Vec<_> =
+        topics.iter().flat_map(LocalTopic::keys).map(|key| super::switch::range(key, 0, Offset::MAX)).collect();
+    if !ranges.is_empty() {
+        // A later round tries again.
+        let _ = mirrors.clamp(&view, CLAMP, ranges).await;
+    }
+}
+
+/// One more round before a failover, in case the source still responds. Returns its end offsets, as far as it has.
+pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Source) -> BTreeMap<Key, Offset> {
+    let running = Running { name: name.clone(), ..Running::default() };
+    tasks::timeout(LAST_CONTACT_TIMEOUT, Box::pin(round(mirrors, &running, source, Scope::Groups))).await;
+    running.sync.into_inner().source_ends
+}
+
+async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Str>> {
+    let mut view = mirrors.view(&running.name);
+    let status = mirrors.status(&view).await;
+    let updates: Vec<_> =
+        view.topics_in(TopicState::Mirroring).iter().filter_map(|it| store_progress(it, &status)).collect();
+    if !updates.is_empty() {
+        mirrors.update(&mut view, of_topics(updates)).await?;
+    }
+    // Also for a paused or stopped mirror: the end offsets show its lag, or producers that were left behind.
+    let topics = topics::list(source, &view).await?;
+    let ends = source.end_offsets(&same_topics(&view, &topics)).await;
+    {
+        let known = &mut running.sync.lock().source_ends;
+        known.retain(|key, _| view.topics.contains_key(&key.0));
+        known.extend(ends);
+    }
+    mirrors.watch_tombstones(source, &mut view).await?;
+    // The topics that remain suspended are reported, and must not stop the others.
+    let _ = mirrors.confirm_cleanup(source, &mut view).await;
+    if view.state() != ACTIVE {
+        return Ok(Vec::new());
+    }
+    let is_copied = |key: &Key| {
+        view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics))
+    };
+    // Until a leader has compared its last batch, the source's offsets may refer to other records.
+    let compared =
+        status.leaders.iter().filter(|(key, it)| is_copied(key) && it.source_end_offset >= 0 && it.error.is_empty());
+    let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    running.sync.lock().omits_partitions =
+        view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
+    let mut problems: Vec<Str> = Vec::new();
+    if scope != Scope::Groups {
+        let found = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
+        problems.extend(found.into_iter().map(|it| it.1));
+    }
+    let mut found = source_groups::read(source, &copied, false).await;
+    let count = found.groups.len();
+    match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
+        Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
+        result => problems.extend(result.err().map(|error| error.message)),
+    }
+    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups).await?.problems);
+    if found.problems.is_empty() {
+        running.sync.lock().synced = Some((tasks::now(), count));
+    }
+    problems.extend(found.problems);
+    Ok(problems)
+}
+
+fn is_same(local: &LocalTopic, topics: &SourceTopics) -> bool {
+    check_identity(topics.get(&local.image.name), local.stored.source_topic_id()).is_ok()
+}
+
+/// The source's topics of which the mirror has a copy.
+pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
+    let same = topics.iter().filter(|(name, _)| view.topics.get(*name).is_some_and(|it| is_same(it, topics)));
+    same.map(|(name, topic)| (name.clone(), topic.clone())).collect()
+}
+
+/// Stores a leader's failure, or how far the copy has come, for later leaders.
+fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> {
+    let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
+    if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
+        let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error));
+        update.entries.splice(0..0, offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
+        return Some(update);
+    }
+    let has_started = leaders.iter().all(|it| it.is_some_and(|it| it.high_watermark > 0 || it.source_end_offset == 0));
+    if has_started && topic.stored.number(key::STARTED) < leaders.len() as i64 {
+        return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
+    }
+    let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
+    tombstones::checkpoint(&topic.stored, complete_ms).map(|entries| topic.update(entries))
+}
+
+impl Mirrors {
+    /// Applies the source's topics and configs, and with `is_full` its ACLs. Returns the problems by topic; those of the
+    /// whole mirror have an empty name.
+    pub(super) async fn follow_source(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        topics: &SourceTopics,
+        is_full: bool,
+    ) -> Result<Vec<(Str, Str)>> {
+        let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
+        for topic in std::mem::take(&mut plan.conflicts) {
+            plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
+        }
+        let has_updates = !plan.updates.is_empty();
+        if has_updates && self.update(view, of_topics(plan.updates.clone())).await.is_err() {
+            // One topic that the controller rejects must not keep the others out.
+            for topic in plan.updates {
+                let name = topic.name.clone();
+                match self.update(view, of_topics(vec![topic])).await {
+                    Err(error)
+                        if matches!(error.code, ErrorCode::InvalidUpdateVersion | ErrorCode::BrokerNotAvailable) =>
+                    {
+                        return Err(error);
+                    }
+                    result => plan.problems.extend(result.err().map(|error| (name, error.message))),
+                }
+            }
+        }
+        if is_full || has_updates {
+            match acls::plan(source, view).await {
+                Ok(Some(update)) => self.update(view, update).await?,
+                Ok(None) => {}
+                Err(error) => plan.problems.push((Str::EMPTY, error.message)),
+            }
+        }
+        Ok(plan.problems)
+    }
+}

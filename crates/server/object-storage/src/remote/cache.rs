@@ -1,0 +1,205 @@
+//! The cache of chunks and indexes, in memory. All readers share one download, which outlives the fetch that began it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use storage::{RemoteIndex, StartState};
+use tiering::{Chunks, INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, Segment};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use types::{Offset, Uuid};
+
+use super::objects::download;
+use super::{Remote, RemoteError};
+
+/// An eviction scans the entries, so each counts for at least this fraction of the capacity.
+const MAX_ENTRIES: usize = 4_096;
+/// A failed download is not repeated for this long.
+const FAILURE_LIFETIME: Duration = Duration::from_millis(250);
+/// After this time, an entry that was read ahead and not used no longer limits further read-ahead.
+const READ_AHEAD_LIFETIME: Duration = Duration::from_secs(3);
+
+/// What a reader needs to find batches in a segment.
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub(super) id: Uuid,
+    /// The name of the `.log` object.
+    pub(super) name: String,
+    pub(super) chunks: Chunks,
+    pub(super) index: RemoteIndex,
+    /// The transactions before this offset have their markers in this segment or an earlier one.
+    pub(super) stable_end: Offset,
+}
+
+/// Something to download.
+#[derive(Clone, Debug)]
+pub(super) enum Wanted {
+    Layout(PartitionId, Arc<Segment>),
+    Chunk(Arc<Layout>, u32),
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Value {
+    Layout(Arc<Layout>),
+    Chunk(Bytes),
+}
+
+type Key = (Uuid, Option<u32>);
+type Slot = Arc<OnceLock<Result<Value, RemoteError>>>;
+
+impl Wanted {
+    fn key(&self) -> Key {
+        match self {
+            Wanted::Layout(_, segment) => (segment.id, None),
+            Wanted::Chunk(layout, chunk) => (layout.id, Some(*chunk)),
+        }
+    }
+
+    fn expected_bytes(&self) -> usize {
+        match self {
+            // Kafka's indexes take 20 bytes for each 4 KiB.
+            Wanted::Layout(_, segment) => segment.size as usize / 200,
+            Wanted::Chunk(layout, chunk) => layout.chunks.positions(*chunk).len(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    slot: Slot,
+    bytes: usize,
+    used: Instant,
+    is_read_ahead: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Cache {
+    pub(super) capacity: usize,
+    entries: Mutex<BTreeMap<Key, Entry>>,
+    downloaded: Notify,
+}
+
+impl Cache {
+    pub(super) fn new(capacity: usize) -> Cache {
+        Cache { capacity, entries: Mutex::default(), downloaded: Notify::new() }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.entries.lock().values().map(|entry| entry.bytes).sum()
+    }
+
+    /// Drops a segment in which a reader has found corruption, so that it is downloaded again.
+    pub(super) fn forget(&self, segment: Uuid) {
+        self.entries.lock().retain(|key, entry| key.0 != segment || !matches!(entry.slot.get(), Some(Ok(_))));
+    }
+
+    fn find(entries: &mut BTreeMap<Key, Entry>, key: Key, is_read_ahead: bool) -> Option<Slot> {
+        let (entry, now) = (entries.get_mut(&key)?, tasks::now());
+        match entry.slot.get() {
+            Some(Err(_)) if now >= entry.used + FAILURE_LIFETIME => return entries.remove(&key).and(None),
+            Some(Err(_)) => {}
+            _ => (entry.used, entry.is_read_ahead) = (now, entry.is_read_ahead && is_read_ahead),
+        }
+        Some(entry.slot.clone())
+    }
+
+    /// Evicts the least recently used entries until these bytes fit. Read-ahead may fill 3/5 of the cache.
+    fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
+        let now = tasks::now();
+        let is_kept = |it: &Entry| {
+            it.slot.get().is_none() || is_read_ahead && it.is_read_ahead && now < it.used + READ_AHEAD_LIFETIME
+        };
+        let kept: usize = entries.values().filter(|it| is_kept(it)).map(|it| it.bytes).sum();
+        if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
+            return false;
+        }
+        let mut total = bytes + entries.values().map(|it| it.bytes).sum::<usize>();
+        if total > self.capacity {
+            let mut oldest: Vec<_> =
+                entries.iter().filter(|it| !is_kept(it.1)).map(|(key, it)| (it.used, *key)).collect();
+            oldest.sort_unstable_by(|one, other| other.cmp(one));
+            while let Some((_, key)) = oldest.pop().filter(|_| total > self.capacity) {
+                total -= entries.remove(&key).map_or(0, |it| it.bytes);
+            }
+        }
+        true
+    }
+}
+
+impl Remote {
+    /// Returns a value, or [`RemoteError::NotCached`] if it needs a download and the caller cannot wait.
+    pub(super) async fn load(self: &Arc<Self>, wanted: Wanted, waits: bool) -> Result<Value, RemoteError> {
+        let mut slot = Cache::find(&mut self.cache.entries.lock(), wanted.key(), false);
+        loop {
+            let downloaded = self.cache.downloaded.notified();
+            if waits && slot.is_none() {
+                slot = self.request(&wanted, false);
+            }
+            match slot.as_ref().and_then(|slot| slot.get()) {
+                Some(result) => return result.clone(),
+                None if waits => downloaded.await,
+                None => return Err(RemoteError::NotCached),
+            }
+        }
+    }
+
+    /// Starts a download unless it has begun. `None` if the cache has no space for it now.
+    pub(super) fn request(self: &Arc<Self>, wanted: &Wanted, is_read_ahead: bool) -> Option<Slot> {
+        let (mut entries, key, min_bytes) =
+            (self.cache.entries.lock(), wanted.key(), self.cache.capacity / MAX_ENTRIES);
+        if let Some(slot) = Cache::find(&mut entries, key, is_read_ahead) {
+            return Some(slot);
+        }
+        let (slot, bytes) = (Slot::default(), wanted.expected_bytes().max(min_bytes));
+        if !self.cache.make_space(&mut entries, bytes, is_read_ahead) {
+            return None;
+        }
+        entries.insert(key, Entry { slot: slot.clone(), bytes, used: tasks::now(), is_read_ahead });
+        drop(entries);
+        let (remote, wanted) = (self.clone(), wanted.clone());
+        self.tasks.spawn(async move {
+            let result = download(|| remote.download_once(&wanted)).await;
+            if let Some(entry) = remote.cache.entries.lock().get_mut(&key) {
+                let bytes = match &result {
+                    Ok(Value::Layout(layout)) => layout.index.bytes(),
+                    Ok(Value::Chunk(bytes)) => bytes.len(),
+                    Err(_) => 0,
+                };
+                (entry.bytes, entry.used) = (bytes.max(min_bytes), tasks::now());
+                entry.slot.get_or_init(|| result);
+            }
+            remote.cache.downloaded.notify_waiters();
+        });
+        Some(slot)
+    }
+
+    async fn download_once(&self, wanted: &Wanted) -> Result<Value, RemoteError> {
+        match wanted {
+            Wanted::Layout(partition, segment) => {
+                let path = self.path(partition, segment)?;
+                let (manifest, sections) = self.read_indexes(&path, segment).await?;
+                let start = segment.start;
+                let end = StartState { offset: segment.end, epochs: Vec::new(), producers: sections[2].to_vec() };
+                let decode = move || Ok((RemoteIndex::decode(start, &sections), end.last_stable_offset().unwrap_or(0)));
+                let (index, stable_end) = self.blocking(decode).await?;
+                let index = index.map_err(|reason| RemoteError::corrupt(&format!("{path}{INDEXES_SUFFIX}"), reason))?;
+                Ok(Value::Layout(Arc::new(Layout {
+                    id: segment.id,
+                    name: path + LOG_SUFFIX,
+                    chunks: manifest.chunks,
+                    stable_end,
+                    index,
+                })))
+            }
+            Wanted::Chunk(layout, chunk) => {
+                let (shared, chunk) = (layout.clone(), *chunk);
+                let stored = self.store.get_range(&layout.name, layout.chunks.stored(chunk)).await?;
+                let bytes = self.blocking(move || Ok(shared.chunks.decode(chunk, stored))).await?;
+                bytes.map(Value::Chunk).map_err(|error| RemoteError::corrupt(&layout.name, error))
+            }
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Deletes the segments of deleted topics. Their leaders may never return, so this falls to the broker that leads their
+//! partition of the catalog.
+//!
+//! A topic can also be missing from the metadata because this broker is behind, so its deletion needs proof.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tiering::{Event, PartitionId};
+use types::{NO_EPOCH, TimestampMs};
+
+use crate::remote::{CATALOG_TOPIC, Remote, RemoteError};
+
+/// A record of Apache Kafka that is this much older than this process is taken to precede it.
+const MAX_CLOCK_SKEW_MS: TimestampMs = 24 * 3_600_000;
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
+    let (cluster, started_ms, mut seen) = (&remote.logs.cluster, remote.logs.clock.now_ms(), BTreeSet::new());
+    loop {
+        cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some()).await;
+        // The offset first: the image is then at least as new.
+        let (offset, image) = (cluster.published_offset(), Arc::clone(&cluster.image()));
+        let (seen_before, mut deleted) = (std::mem::take(&mut seen), Vec::new());
+        remote.catalog.each(|number, partition| {
+            let topic_id = partition.id.topic_id;
+            let (exists, was_seen) = (image.topic_by_id(topic_id).is_some(), seen_before.contains(&topic_id));
+            seen.extend((exists || was_seen).then_some(topic_id));
+            let is_old = partition.copied_ms < started_ms - MAX_CLOCK_SKEW_MS;
+            let has_existed = was_seen || partition.created_by.map_or(is_old, |created_by| created_by <= offset);
+            let is_led_here = remote.logs.partitions.topic(CATALOG_TOPIC).and_then(|it| it.partition(number)).is_some()
+                && image.partition(CATALOG_TOPIC, number).is_some_and(|it| it.leader == remote.logs.node);
+            deleted.extend((!exists && has_existed && is_led_here).then(|| partition.id.clone()));
+        });
+        drop(image);
+        for partition in deleted {
+            match Box::pin(delete(&remote, &partition)).await {
+                Ok(()) => {
+                    tracing::info!(directory = partition.directory(), "deleted the remote segments of a deleted topic")
+                }
+                Err(error) => {
+                    tracing::debug!(directory = partition.directory(), %error, "cannot delete remote segments")
+                }
+            }
+        }
+        tasks::sleep(MIN_PAUSE).await;
+        tasks::timeout(interval, cluster.reached(offset + 1)).await;
+    }
+}
+
+async fn delete(remote: &Remote, partition: &PartitionId) -> Result<(), RemoteError> {
+    let all =
+        || remote.catalog.with(partition.key(), |it| it.all().map(|it| (it.clone(), Event::DeleteStarted)).collect());
+    while let Some(segments) = all()? {
+        remote.delete_segments(partition, NO_EPOCH, segments).await?;
+    }
+    // A PUT can take effect after the deletion of its segment.
+    for object in remote.store.list(&partition.directory()).await? {
+        remote.store.delete(&object.name).await?;
+    }
+    Ok(())
+}

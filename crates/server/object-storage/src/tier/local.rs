@@ -1,0 +1,89 @@
+//! Local retention. A replica deletes a segment only if its own catalog covers it and it finds the objects itself.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use replicas::partition::{Partition, TierRules};
+use storage::{Log, StorageError, Tiering};
+use tiering::Chain;
+use types::{Offset, TimestampMs, canary};
+
+use crate::remote::{Remote, RemoteError};
+
+/// The segments that one round checks and deletes.
+const MAX_SEGMENTS: usize = 4;
+
+/// Deletes the segments that are due. Returns true if there may be more.
+pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
+    let (rules, log, now_ms) = (*partition.tier().rules.lock(), partition.log().clone(), remote.logs.clock.now_ms());
+    if rules.tiering == Tiering::Off || log.size() == 0 {
+        return Ok(false);
+    }
+    let (truncations, start, chain) = (log.truncation_count(), partition.local_start(), remote.chain(partition)?);
+    let (planned, directories) = (chain.clone(), remote.logs.directories.clone());
+    let plan = move || {
+        let end = deletable_end(&log, &rules, &planned, start, now_ms);
+        directories.retain(&log, now_ms);
+        end
+    };
+    let log_start = partition.log_start();
+    let end = remote.blocking(plan).await?;
+    if partition.log_start() != log_start {
+        partition.announce_log_start();
+    }
+    if end <= start {
+        return Ok(false);
+    }
+    remote.owner().await?;
+    for piece in chain.within(start..end) {
+        let checked = remote.check_stored(&partition.remote_id(), &piece.segment).await;
+        let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
+        *partition.tier().unreadable.lock() = is_unreadable.then_some(piece.start.max(start));
+        checked?;
+    }
+    let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
+    let delete = move || {
+        let removal = partition.log().delete_local_before(end, truncations);
+        partition.log().record_end();
+        partition.waiters().wake();
+        let Some(removal) = removal? else { return Ok(false) };
+        partition.tier().expired_end.store(partition.local_start(), Ordering::Relaxed);
+        directories.later(removal);
+        Ok(true)
+    };
+    remote.blocking(delete).await
+}
+
+/// The end of the segments that can go. Rolls the active segment if it is due, so that a quiet partition is copied too.
+fn deletable_end(
+    log: &Log,
+    rules: &TierRules,
+    chain: &Chain,
+    start: Offset,
+    now_ms: TimestampMs,
+) -> Result<Offset, StorageError> {
+    let tiered_end =
+        if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
+    // Until then, this replica would have to copy its whole log as the leader.
+    let limit = if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) };
+    let mut end = start;
+    for _ in 0..MAX_SEGMENTS {
+        let Some(segment) = log.local_segment(end)? else { break };
+        // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
+        let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
+        let age_ms = now_ms.saturating_sub(segment.modified_ms.filter(|_| goes_by_file).unwrap_or(segment.newest_ms));
+        let is_expired = (0..age_ms).contains(&rules.local_retention_ms)
+            || u64::try_from(rules.local_retention_bytes).is_ok_and(|bytes| segment.newer_bytes >= bytes.max(1));
+        if !is_expired && segment.size > 0 && end >= chain.rewritten_end() {
+            break;
+        }
+        if segment.is_active && rules.tiering == Tiering::Copying {
+            log.roll()?;
+        }
+        if segment.is_active || segment.offsets.end > limit {
+            break;
+        }
+        end = segment.offsets.end;
+    }
+    Ok(end)
+}

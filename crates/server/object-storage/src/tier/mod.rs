@@ -1,0 +1,188 @@
+//! The work of tiered storage (Kafka's `RemoteLogManager`). Each replica of a tiered topic has one task.
+//!
+//! | Role | Work |
+//! |---|---|
+//! | every replica | deletes local segments that the store has (`local`) |
+//! | leader | copies closed segments (`copy`), applies retention (`expire`), compacts (`clean`) |
+//! | new leader | compares the catalog with the store (`reconcile`) |
+//! | follower | skips the records that the leader has only in the store (`start`) |
+//! | leader of a partition of the catalog | deletes the segments of deleted topics (`deleted`) |
+
+mod clean;
+mod copy;
+mod deleted;
+mod expire;
+mod leader;
+mod local;
+mod reconcile;
+pub mod start;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use observe::Seldom;
+use replicas::partition::{Partition, Waiter};
+use tiering::PartitionKey;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::remote::{Remote, RemoteError};
+use leader::Leader;
+
+/// A busy partition is checked this often for a segment to copy. It is also the first backoff after an error.
+const MIN_PAUSE: Duration = Duration::from_millis(200);
+/// Errors are normal during a change of leader, so they are logged only once the backoff has grown to this.
+const LOGGED_BACKOFF: Duration = Duration::from_millis(1_600);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+/// What the tasks of all replicas share.
+struct Manager {
+    remote: Arc<Remote>,
+    /// `remote.log.manager.task.interval.ms`.
+    interval: Duration,
+    /// The memory for uploads, in KiB.
+    upload_memory: Semaphore,
+    upload_kibibytes: u32,
+    /// Held by the one compaction that may run.
+    cleaner: Semaphore,
+    /// Held while the catalog's topic is created.
+    creator: Semaphore,
+}
+
+/// Starts the reader of the catalog and the tasks of the replicas.
+pub fn start(remote: &Arc<Remote>) {
+    let settings = &remote.logs.settings;
+    // Diskless topics use the other half.
+    let upload_kibibytes = (settings.get_long("vltava.store.buffer.bytes") / 2 / 1024).clamp(1, 1 << 20) as u32;
+    let manager = Arc::new(Manager {
+        remote: remote.clone(),
+        interval: tasks::millis(settings.get_long("remote.log.manager.task.interval.ms")),
+        upload_memory: Semaphore::new(upload_kibibytes as usize),
+        upload_kibibytes,
+        cleaner: Semaphore::new(1),
+        creator: Semaphore::new(1),
+    });
+    remote.tasks.spawn(remote.clone().read_catalog());
+    remote.tasks.spawn(deleted::run(remote.clone(), manager.interval));
+    remote.tasks.spawn(manager.supervise());
+}
+
+impl Manager {
+    /// Keeps one task running for each replica that is tiered or has remote segments.
+    async fn supervise(self: Arc<Self>) {
+        let logs = &self.remote.logs;
+        let mut running: BTreeMap<PartitionKey, (Weak<Partition>, oneshot::Sender<()>)> = BTreeMap::new();
+        loop {
+            let (offset, mut before) = (logs.cluster.published_offset(), std::mem::take(&mut running));
+            for partition in logs.partitions.all() {
+                let key = partition.remote_key();
+                if partition.has_tier() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
+                    let known = before.remove(&key).filter(|it| it.0.as_ptr() == Arc::as_ptr(&partition));
+                    running.insert(key, known.unwrap_or_else(|| (Arc::downgrade(&partition), self.spawn(partition))));
+                }
+            }
+            drop(before);
+            tasks::sleep(MIN_PAUSE / 4).await;
+            tokio::select! {
+                biased;
+                () = logs.cluster.reached(offset + 1) => {}
+                () = logs.partitions.activity().tiered.notified() => {}
+            }
+        }
+    }
+
+    /// The task ends when the sender is dropped.
+    fn spawn(self: &Arc<Self>, partition: Arc<Partition>) -> oneshot::Sender<()> {
+        let (manager, (sender, removed)) = (self.clone(), oneshot::channel());
+        self.remote.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                _ = removed => {}
+                () = start::run(&manager.remote, &partition) => {}
+                () = manager.run(&partition) => {}
+            }
+        });
+        sender
+    }
+
+    async fn run(&self, partition: &Arc<Partition>) {
+        static LINE: Seldom = Seldom::new();
+        let (mut leader, mut backoff, waiter) = (None, MIN_PAUSE, Waiter::default());
+        let marks = || {
+            let (log, stable) = (partition.log(), partition.log().last_stable_offset());
+            let copyable_end = log.segment_range(stable).map_or_else(|| log.closed_end(), |it| it.start);
+            (copyable_end, partition.log_start(), partition.leader_epoch(), partition.knows_high_watermark())
+        };
+        loop {
+            let before = marks();
+            let has_changed = async {
+                while marks() == before {
+                    let entered = partition.waiters().enter(&waiter);
+                    if marks() == before {
+                        waiter.changed().await;
+                    }
+                    drop(entered);
+                    tasks::sleep(MIN_PAUSE).await;
+                }
+            };
+            match Box::pin(self.round(partition, &mut leader)).await {
+                Ok(has_more) => {
+                    backoff = MIN_PAUSE;
+                    tokio::select! {
+                        biased;
+                        () = has_changed => {}
+                        () = partition.tier().changed.notified() => {}
+                        () = tasks::sleep(if has_more { Duration::from_millis(1) } else { self.interval }) => {}
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(%partition, %error, "a round of tiered storage has failed");
+                    if backoff >= LOGGED_BACKOFF && error.needs_log_line() {
+                        self.remote.note_problem(&error);
+                        LINE.say(self.remote.logs.clock.monotonic(), |left_out| {
+                            tracing::warn!(%partition, %error, left_out, "tiered storage is behind; local segments stay");
+                        });
+                    }
+                    tasks::sleep(backoff).await;
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                }
+            }
+        }
+    }
+
+    /// Does one step of each kind of work that is due. Returns true if there may be more.
+    async fn round<'m>(
+        &'m self,
+        partition: &'m Arc<Partition>,
+        leader: &mut Option<Leader<'m>>,
+    ) -> Result<bool, RemoteError> {
+        if partition.log().is_tiered() {
+            let _permit = self.creator.acquire().await;
+            self.remote.create_catalog().await?;
+        } else if !matches!(self.remote.catalog.with(partition.remote_key(), |_| ()), Ok(Some(()))) {
+            return Ok(false);
+        }
+        self.remote.catalog.loaded(partition.remote_key()).await?;
+        let epoch = partition.as_leader(|it| it.epoch());
+        if leader.as_ref().map(|it| it.epoch) != epoch {
+            // The image that elects this broker may also change the topic's settings, which the publisher applies later.
+            self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
+            *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
+            // The last leader may have crashed before its receipt.
+            self.remote.logs.partitions.activity().uploads.stored.notify_one();
+        }
+        let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
+        if let Some(leader) = leader {
+            steps.push(Box::pin(leader.reconcile()).await);
+            steps.push(Box::pin(leader.close_gap()).await);
+            steps.push(Box::pin(leader.copy()).await);
+            steps.push(Box::pin(leader.expire()).await);
+            steps.push(Box::pin(leader.clean()).await);
+        }
+        // One kind of work that keeps failing must not slow down the others.
+        if steps.iter().any(|step| matches!(step, Ok(true))) {
+            return Ok(true);
+        }
+        steps.into_iter().find(Result::is_err).unwrap_or(Ok(false))
+    }
+}

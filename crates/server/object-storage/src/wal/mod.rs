@@ -1,0 +1,248 @@
+//! Diskless topics, and all else that lets the bucket stand in for the disks.
+//!
+//! ```text
+//!  produce ─▶ leader's log ─▶ uploader ─▶ WAL object ─▶ follower's GET (fetchers/download.rs) ─▶ high watermark
+//!                                              │
+//!  backup: metadata, group offsets, marks ─────┼─▶ sweeper: deletes the objects that tiering has replaced
+//!                                              └─▶ survey ─▶ rebuild (an elected replica), restore (a new cluster)
+//! ```
+
+mod backup;
+mod objects;
+mod rebuild;
+mod receipts;
+mod restore;
+mod segments;
+mod survey;
+mod sweeper;
+mod unmarked;
+mod uploader;
+
+pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use config::{DirectMode, RemoteOptions};
+use metadata::{ClusterImage, ConfigResource};
+use observe::{Counter, Page};
+use parking_lot::Mutex;
+use replicas::fetchers::Downloads;
+use replicas::live_config::{LiveConfig, is_enabled, set_for};
+use replicas::log_manager::LogManager;
+use replicas::partition::{AppendError, Partition, Uploads};
+use runtime::Disk;
+use store::{Store, StoreError};
+use tasks::Group;
+use tiering::wal::Key;
+use tokio::time::Instant;
+use types::{NodeId, Str};
+
+use crate::remote::{Remote, RemoteError};
+
+/// A check of the bucket's owner counts for this long. A restore waits longer before it reads the bucket.
+const OWNER_LEASE: Duration = Duration::from_secs(3);
+/// The pause after a failed request.
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The size of a test object. It takes several packets on any network.
+const PROBE_BYTES: usize = 32 << 10;
+/// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself. So the
+/// metadata shows that a cluster was restored, and which producers are older.
+const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
+
+/// Why a round of background work has failed. It is repeated.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Log(#[from] AppendError),
+    #[error("{0}")]
+    Local(String),
+}
+
+/// What the backup needs from the group coordinators on its broker.
+pub trait CommittedOffsets: std::fmt::Debug + Send + Sync {
+    /// The committed offsets in one partition of `__consumer_offsets`, if its coordinator is here and loaded.
+    fn offset_records(&self, partition: i32) -> Option<Vec<groups::GroupRecord>>;
+}
+
+/// The diskless topics and the backup of one broker.
+pub struct Wal {
+    remote: Arc<Remote>,
+    store: Store,
+    logs: LogManager,
+    groups: Arc<dyn CommittedOffsets>,
+    pub downloads: Arc<Downloads>,
+    background: Group,
+    /// The incarnation, and when the last successful check of the owner began.
+    owner: Mutex<Option<(u64, Instant)>>,
+    rebuilds: rebuild::Rebuilds,
+    backed_up: backup::BackedUp,
+    receipt: receipts::OwnReceipt,
+    counts: Counts,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    started: Counter,
+    /// The uploads in flight whose PUT has failed repeatedly.
+    failing: AtomicUsize,
+    objects: Counter,
+    bytes: Counter,
+    swept: Counter,
+    backup_failures: Counter,
+    gaps: Counter,
+}
+
+impl std::fmt::Debug for Wal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Wal({})", self.store.url())
+    }
+}
+
+impl Wal {
+    pub fn new(remote: Arc<Remote>, groups: Arc<dyn CommittedOffsets>, disk: &Disk, background: Group) -> Wal {
+        Wal {
+            store: remote.store.clone(),
+            logs: remote.logs.clone(),
+            downloads: Arc::new(Downloads::new(
+                remote.store.clone(),
+                remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4,
+            )),
+            rebuilds: rebuild::Rebuilds::load(disk, &remote.logs.settings),
+            owner: Mutex::default(),
+            backed_up: backup::BackedUp::default(),
+            receipt: receipts::OwnReceipt::default(),
+            counts: Counts::default(),
+            remote,
+            groups,
+            background,
+        }
+    }
+
+    /// Starts the tasks of a broker that has joined its cluster.
+    pub fn start(self: &Arc<Wal>) {
+        uploader::start(self);
+        self.background.spawn(self.clone().keep_metadata_backed_up());
+        self.background.spawn(self.clone().keep_offsets_backed_up());
+        self.background.spawn(self.clone().keep_marks_backed_up());
+        self.background.spawn(self.clone().keep_receipt_written());
+        self.background.spawn(self.clone().keep_sweeping());
+        self.background.spawn(self.clone().keep_rebuilding());
+    }
+
+    /// Does an acknowledgement for this topic promise that its records are in the bucket?
+    pub fn commits_in_bucket(&self, topic: &Str) -> bool {
+        let image = self.logs.cluster.image();
+        if !is_enabled(&image, topic, "diskless.enable") {
+            return false;
+        }
+        let (live, set) =
+            (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
+        let layers = live.layers(&self.logs.settings);
+        RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
+    }
+
+    /// How many uploads of WAL objects have started, and how many have finished.
+    pub fn upload_counts(&self) -> (u64, u64) {
+        let finished = self.counts.objects.value();
+        (self.counts.started.value(), finished)
+    }
+
+    /// Does the PUT of a WAL object keep failing? It is repeated until it succeeds, also after a change of leader.
+    pub fn has_failing_upload(&self) -> bool {
+        self.counts.failing.load(Ordering::Relaxed) > 0
+    }
+
+    /// Sends the requests of an upload, for a test object. A store may deny writes by their name or size, so the object
+    /// has content, and for diskless topics it lies among the WAL objects.
+    pub async fn can_write(&self, is_diskless: bool) -> bool {
+        let Ok(incarnation) = self.incarnation(OWNER_LEASE).await else { return false };
+        let name = match is_diskless {
+            true => format!("{}/{}/probe", objects::wal(incarnation), self.logs.node),
+            false => format!("vltava/probes/{}", self.logs.node),
+        };
+        let is_written = self.store.put(&name, vec![0; PROBE_BYTES].into()).await.is_ok();
+        if is_written && is_diskless {
+            // If this fails, the object stays until the next test. Readers of the WAL skip its name.
+            let store = self.store.clone();
+            self.background.spawn(async move { drop(store.delete(&name).await) });
+        }
+        is_written
+    }
+
+    fn uploads(&self) -> &Uploads {
+        &self.logs.partitions.activity().uploads
+    }
+
+    fn interval(&self, key: &str) -> Duration {
+        tasks::millis(self.logs.settings.get_long(key).max(1))
+    }
+
+    /// This cluster's incarnation, if it owned the bucket within `max_age`.
+    async fn incarnation(&self, max_age: Duration) -> Result<u64, RemoteError> {
+        let (known, began) = (*self.owner.lock(), tasks::now());
+        if let Some((incarnation, _)) = known.filter(|(_, at)| began.saturating_duration_since(*at) < max_age) {
+            return Ok(incarnation);
+        }
+        let incarnation = self.remote.owner().await?.incarnation;
+        *self.owner.lock() = Some((incarnation, began));
+        Ok(incarnation)
+    }
+
+    /// Runs work that waits for the disk or takes long.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.background.blocking(work).await.map_err(|_| Failure::Local("the broker is stopping".to_owned()))?
+    }
+
+    pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
+        let counters = [
+            ("vltava_diskless_uploaded_objects_total", &self.counts.objects),
+            ("vltava_diskless_uploaded_bytes_total", &self.counts.bytes),
+            ("vltava_diskless_deleted_objects_total", &self.counts.swept),
+            ("vltava_diskless_downloaded_bytes_total", &self.downloads.bytes),
+            ("vltava_diskless_failed_downloads_total", &self.downloads.failures),
+            ("vltava_backup_failures_total", &self.counts.backup_failures),
+            ("vltava_rebuild_gaps_total", &self.counts.gaps),
+        ];
+        counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
+        let lag = partitions.iter().filter_map(|it| it.upload_lag()).max().unwrap_or_default();
+        page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
+        let incomplete = partitions.iter().filter(|it| it.is_diskless() && it.is_leader() && it.stored_end().is_none());
+        page.gauge("vltava_diskless_partitions_awaiting_tiering", &[], incomplete.count() as f64);
+        page.gauge("vltava_rebuilding_partitions", &[], self.rebuilds.count() as f64);
+    }
+}
+
+/// The broker that does the work which the cluster needs only once.
+fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
+    image.brokers().values().find(|it| it.is_active()).map(|it| it.id)
+}
+
+/// Does the partition exist, with one of these keys set to true?
+fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> bool {
+    image
+        .topic_by_id(topic_id)
+        .filter(|it| it.partitions.contains_key(&number))
+        .is_some_and(|topic| keys.iter().any(|key| is_enabled(image, &topic.name, key)))
+}
+
+fn is_diskless(image: &ClusterImage, key: Key) -> bool {
+    has_enabled(image, key, &["diskless.enable"])
+}
+
+fn is_tiered(image: &ClusterImage, key: Key) -> bool {
+    has_enabled(image, key, &["diskless.enable", "remote.storage.enable"])
+}
+
+/// The first producer id since the last restore; 0 if there was none.
+fn first_own_producer_id(image: &ClusterImage) -> i64 {
+    image.next_producer_id() / RESTORED_PRODUCER_IDS * RESTORED_PRODUCER_IDS
+}

@@ -1,0 +1,68 @@
+//! What is told of compaction, under Kafka's names.
+
+use std::time::Duration;
+
+use observe::{Counter, Page};
+use parking_lot::Mutex;
+use storage::CleanStats;
+use types::TimestampMs;
+
+use super::Compaction;
+use super::choose::uncleanable;
+
+#[derive(Debug, Default)]
+pub struct Stats {
+    numbers: Mutex<Numbers>,
+    /// Bytes that all runs have read and written.
+    bytes: Counter,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Numbers {
+    last_look_ms: TimestampMs,
+    dirtiest: f64,
+    longest_delay_ms: i64,
+    last: CleanStats,
+    last_took: Duration,
+}
+
+impl Stats {
+    /// All logs were looked at.
+    pub(super) fn looked(&self, now_ms: TimestampMs, dirtiest: f64, longest_delay_ms: i64) {
+        let mut numbers = self.numbers.lock();
+        (numbers.last_look_ms, numbers.dirtiest, numbers.longest_delay_ms) = (now_ms, dirtiest, longest_delay_ms);
+    }
+
+    /// A run reads or writes so many bytes.
+    pub(super) fn moved(&self, bytes: u64) {
+        self.bytes.add(bytes);
+    }
+
+    /// A run is over.
+    pub(super) fn record(&self, stats: &CleanStats, took: Duration) {
+        let mut numbers = self.numbers.lock();
+        (numbers.last, numbers.last_took) = (*stats, took);
+    }
+
+    pub fn print(&self, compaction: &Compaction, page: &mut Page) {
+        let numbers = *self.numbers.lock();
+        page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
+        let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
+        let share = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
+        // The threads are the runtime's, which replaces them.
+        cleaner("deadthreadcount", 0.0);
+        cleaner("cleaner_recopy_percent", share(numbers.last.bytes_written, numbers.last.bytes_read));
+        cleaner("max_buffer_utilization_percent", (100.0 * numbers.last.map_utilization).trunc());
+        cleaner("max_clean_time_secs", numbers.last_took.as_secs() as f64);
+        cleaner("max_compaction_delay_secs", (numbers.longest_delay_ms / 1000) as f64);
+        let since = compaction.logs.clock.now_ms().saturating_sub(numbers.last_look_ms);
+        page.gauge("kafka_log_logcleanermanager_max_dirty_percent", &[], (100.0 * numbers.dirtiest).trunc());
+        page.gauge("kafka_log_logcleanermanager_time_since_last_run_ms", &[], since as f64);
+        for (directory, count, bytes) in uncleanable(compaction) {
+            let path = directory.path().display().to_string();
+            let labels = [("logDirectory", path.as_str())];
+            page.gauge("kafka_log_logcleanermanager_uncleanable_partitions_count", &labels, count as f64);
+            page.gauge("kafka_log_logcleanermanager_uncleanable_bytes", &labels, bytes as f64);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Tracks this broker's replicas that have no leader, and whether they may have lost records. `lifecycle/log_report.rs`
+//! reports them to the controller.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use metadata::controller::Completeness;
+use metadata::image::TopicEvent;
+use metadata::{Changes, ClusterImage};
+use parking_lot::Mutex;
+use types::{NodeId, Offset, Uuid};
+
+use super::is_electable;
+
+/// A topic id and a partition.
+pub type Key = (Uuid, i32);
+
+/// What this process knows about the logs that it found at its start.
+#[derive(Clone, Debug)]
+pub struct Inherited {
+    pub completeness: Completeness,
+    /// Fenced brokers, with their epochs, whose committed records these logs have.
+    pub covered: Vec<(NodeId, i64)>,
+    /// The logs are intact only if the disk is the one that the machine had before it restarted.
+    pub has_rebooted: bool,
+    /// On the node's monotonic clock.
+    pub registered_at: Duration,
+}
+
+/// The state behind a broker's reports.
+#[derive(Debug, Default)]
+pub struct LogReports(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    inherited: Option<Inherited>,
+    /// The brokers that this process has recorded as covered.
+    own_covered: Vec<(NodeId, i64)>,
+    is_started: bool,
+    leaderless: BTreeSet<Key>,
+    /// The metadata offset at which one of those changed last.
+    changed_at: Offset,
+    /// Replicas that are in the ISR or the ELR because of what an earlier process held.
+    unconfirmed: BTreeSet<Key>,
+}
+
+impl LogReports {
+    pub fn set_inherited(&self, inherited: Inherited) {
+        self.0.lock().inherited = Some(inherited);
+    }
+
+    /// Applies an image that holds this process's registration.
+    pub fn follow(&self, node: NodeId, changes: &Changes, image: &ClusterImage, offset: Offset) {
+        let state = &mut *self.0.lock();
+        let is_first = !std::mem::replace(&mut state.is_started, true);
+        let everything = is_first.then(|| Changes::between(&ClusterImage::new(), image));
+        for change in &everything.as_ref().unwrap_or(changes).topics {
+            let Some(topic) = image.topic_by_id(change.id) else { continue };
+            for number in &change.partitions {
+                let key = (change.id, *number);
+                let here =
+                    topic.partitions.get(number).filter(|it| it.replicas.len() > 1 && it.replicas.contains(&node));
+                if here.is_some_and(|it| !it.has_leader()) {
+                    state.leaderless.insert(key);
+                    state.changed_at = offset;
+                } else {
+                    state.leaderless.remove(&key);
+                }
+                if here.is_none_or(|it| !is_electable(it, node) || it.has_leader() && it.isr.contains(&node)) {
+                    state.unconfirmed.remove(&key);
+                } else if is_first {
+                    state.unconfirmed.insert(key);
+                }
+            }
+        }
+        if changes.topics.iter().any(|change| change.event == TopicEvent::Deleted) {
+            for keys in [&mut state.leaderless, &mut state.unconfirmed] {
+                keys.retain(|(topic_id, _)| image.topic_by_id(*topic_id).is_some());
+            }
+        }
+        if let Some(inherited) = &mut state.inherited {
+            // An entry for an earlier process of a broker shows that it was down when this one was last in the ISR.
+            inherited.covered.retain(|(id, epoch)| image.broker(*id).is_some_and(|it| it.fenced || it.epoch != *epoch));
+        }
+        state.own_covered.retain(|(id, _)| image.broker(*id).is_some_and(|it| it.fenced));
+    }
+
+    pub fn set_own_covered(&self, covered: Vec<(NodeId, i64)>) {
+        self.0.lock().own_covered = covered;
+    }
+
+    /// The brokers that this process or an earlier one has covered; `None` before the registration.
+    pub fn covered(&self) -> Option<Vec<(NodeId, i64)>> {
+        let state = self.0.lock();
+        let all: BTreeSet<_> = state.inherited.as_ref()?.covered.iter().chain(&state.own_covered).copied().collect();
+        Some(all.into_iter().collect())
+    }
+
+    /// Is a replica electable whose log may be a restored block snapshot? The next process must report that too.
+    pub fn has_unverified_replica(&self) -> bool {
+        let state = self.0.lock();
+        state.inherited.as_ref().is_some_and(|it| it.has_rebooted)
+            && !(state.is_started && state.unconfirmed.is_empty())
+    }
+
+    /// The replicas without a leader, if there are any. `true` marks those that an earlier process made electable.
+    pub fn leaderless(&self) -> Option<(Inherited, Vec<(Key, bool)>)> {
+        let state = self.0.lock();
+        let inherited = state.inherited.as_ref().filter(|_| !state.leaderless.is_empty())?.clone();
+        Some((inherited, state.leaderless.iter().map(|key| (*key, state.unconfirmed.contains(key))).collect()))
+    }
+
+    /// Does the metadata after `reported`, up to `published`, need a new report?
+    pub fn is_due(&self, reported: Offset, published: Offset) -> bool {
+        (reported + 1..=published).contains(&self.0.lock().changed_at)
+    }
+
+    /// Is a replica electable although it may have lost records? Without the ELR, the last ISR member stays in the ISR.
+    /// The next process must not take it for complete.
+    pub fn has_doubtful_replica(&self) -> bool {
+        let state = self.0.lock();
+        let is_doubtful = state.inherited.as_ref().is_some_and(|it| it.completeness == Completeness::Doubtful);
+        is_doubtful && !(state.is_started && state.unconfirmed.is_empty())
+    }
+}

@@ -1,0 +1,51 @@
+//! Replicas whose corrupt log was set aside and that have not rejoined the ISR. If their leader loses records
+//! meanwhile, the old log may be the only copy, so an election must not take the new log for all that the broker has.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use storage::{LogDirectory, StorageError};
+use types::{Offset, TopicPartition};
+
+/// Each with the directory that lists it, and the end offset of the old log.
+#[derive(Debug)]
+pub struct ReplacedLogs(Mutex<BTreeMap<TopicPartition, (Arc<LogDirectory>, Offset)>>);
+
+impl ReplacedLogs {
+    pub(super) fn read(directories: &[Arc<LogDirectory>]) -> ReplacedLogs {
+        let mut all = BTreeMap::new();
+        for directory in directories.iter().filter(|it| it.failure().is_none()) {
+            let listed = directory.replaced_logs().into_iter().flatten();
+            all.extend(listed.map(|(name, end)| (name, (directory.clone(), end))));
+        }
+        ReplacedLogs(Mutex::new(all))
+    }
+
+    /// Precedes the renaming of a log. `end` is `None` if the log cannot be loaded.
+    pub(super) fn add(
+        &self,
+        directory: &Arc<LogDirectory>,
+        name: &TopicPartition,
+        end: Option<Offset>,
+    ) -> Result<(), StorageError> {
+        let (directory, earlier_end) = self.0.lock().get(name).cloned().unwrap_or_else(|| (directory.clone(), 0));
+        let end = end.unwrap_or(Offset::MAX).max(earlier_end);
+        directory.set_replaced(name, Some(end))?;
+        self.0.lock().insert(name.clone(), (directory, end));
+        Ok(())
+    }
+
+    /// The replica is in the ISR again, or is deleted.
+    pub fn remove(&self, name: &TopicPartition) {
+        let removed = self.0.lock().remove(name);
+        if let Some(Err(error)) = removed.map(|(directory, _)| directory.set_replaced(name, None)) {
+            tracing::warn!(partition = %name, %error, "cannot update vltava-replaced-logs");
+        }
+    }
+
+    /// Can the old log hold records from this offset on?
+    pub fn may_exceed(&self, topic: &str, partition: i32, offset: Offset) -> bool {
+        self.0.lock().get(&TopicPartition::new(topic, partition)).is_some_and(|(_, end)| *end > offset)
+    }
+}

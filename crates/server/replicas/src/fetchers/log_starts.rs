@@ -1,0 +1,32 @@
+//! Stores the log start offsets that a fetch response has moved, before the next fetch confirms them.
+
+use std::collections::BTreeMap;
+
+use storage::StorageError;
+
+use super::{FetcherParts, Followed, Key};
+
+/// Writes each directory's files once, and has the segments before the new starts deleted.
+pub(super) fn store(
+    parts: &FetcherParts,
+    moved: Vec<(Key, Followed)>,
+) -> Vec<(Key, Followed, Result<(), StorageError>)> {
+    let mut by_directory: BTreeMap<usize, Vec<(Key, Followed)>> = BTreeMap::new();
+    for (key, followed) in moved {
+        by_directory.entry(followed.0.directory()).or_default().push((key, followed));
+    }
+    let mut results = Vec::new();
+    for (index, moved) in by_directory {
+        let logs: Vec<_> = moved.iter().map(|(_, (partition, _))| partition.log().clone()).collect();
+        let stored =
+            tasks::block_in_place(|| parts.directories.at(index).map_or(Ok(()), |it| it.store_log_starts(&logs)));
+        if stored.is_ok() {
+            moved.iter().for_each(|(_, (partition, _))| partition.note_stored_log_start());
+        }
+        results.extend(moved.into_iter().map(|(key, followed)| (key, followed, stored.clone())));
+        // Also after a failure, because this frees a full disk.
+        let (directories, now_ms) = (parts.directories.clone(), parts.clock.now_ms());
+        tasks::spawn_blocking(move || logs.iter().for_each(|log| directories.retain(log, now_ms)));
+    }
+    results
+}

@@ -1,0 +1,322 @@
+//! Replica fetchers: `num.replica.fetchers` tasks for each broker that leads a partition that this broker follows.
+//! Diskless partitions have one more, so that a download never delays other topics.
+
+mod download;
+mod fetcher;
+mod log_starts;
+mod memory;
+mod messages;
+
+pub use download::Downloads;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use config::Settings;
+use parking_lot::Mutex;
+use runtime::Clock;
+use tasks::{BoxFuture, Group};
+use tokio::sync::Notify;
+use types::{LeaderEpoch, NodeId, Uuid};
+
+use crate::cluster::Cluster;
+use crate::directories::Directories;
+use crate::metrics::Replication;
+use crate::partition::{Durability, Partition};
+use crate::peers::{LostBrokers, Peers};
+use crate::quotas::Throttles;
+use fetcher::Fetcher;
+use memory::FetchMemory;
+
+/// The most fetchers for one leader if `num.replica.fetchers` is not set.
+const MAX_DEFAULT_FETCHERS: usize = 8;
+/// The index of a leader's fetcher for diskless partitions.
+const DISKLESS_FETCHER: u64 = u64::MAX;
+
+/// A partition by topic id and number.
+type Key = (Uuid, i32);
+
+/// A partition to fetch, and the leader epoch to follow.
+type Followed = (Arc<Partition>, LeaderEpoch);
+
+/// The `replica.*` settings.
+#[derive(Debug)]
+pub struct FetcherOptions {
+    node: NodeId,
+    listener: String,
+    max_wait: Duration,
+    min_bytes: i32,
+    /// The limit of one response, which depends on the number of fetchers.
+    max_bytes: AtomicI32,
+    partition_max_bytes: i32,
+    memory: Arc<FetchMemory>,
+    max_backoff: Duration,
+    socket_timeout: Duration,
+    /// A fetch that gets no byte for this long after its wait is repeated on a new connection. The time doubles with
+    /// each such timeout in a row, up to `socket_timeout`, so that a slow leader can still respond.
+    max_silence: Duration,
+}
+
+impl FetcherOptions {
+    pub fn of(settings: &Settings) -> FetcherOptions {
+        let socket_timeout = tasks::millis(settings.get_int("replica.socket.timeout.ms"));
+        FetcherOptions {
+            node: settings.node_id(),
+            listener: settings.listeners().inter_broker_name.clone(),
+            max_wait: tasks::millis(settings.get_int("replica.fetch.wait.max.ms")),
+            min_bytes: settings.get_int("replica.fetch.min.bytes"),
+            max_bytes: settings.get_int("replica.fetch.response.max.bytes").into(),
+            partition_max_bytes: settings.get_int("replica.fetch.max.bytes"),
+            memory: FetchMemory::new(settings.get_long("vltava.replica.fetch.memory.bytes") as usize),
+            max_backoff: tasks::millis(settings.get_int("replica.fetch.backoff.ms").max(1)),
+            socket_timeout,
+            max_silence: crate::peers::half_open_limit(settings).map_or(socket_timeout, |limit| limit * 3 / 4),
+        }
+    }
+}
+
+/// What the fetchers tell the failure detector, and ask of it. The crate `controller` implements it.
+pub trait Reachability: Debug + Send + Sync {
+    /// A request to this broker failed or is late, so its address is probed until it responds.
+    fn check(&self, broker: NodeId);
+
+    /// A late response of this broker has arrived. Its open connections work, even if a new one would not.
+    fn reached(&self, broker: NodeId);
+
+    /// Returns when the other brokers have reached this one, or have had the time to report that they cannot. A replica
+    /// that joined an ISR earlier could be elected although it is unreachable.
+    fn introduced(&self) -> BoxFuture<'_, ()>;
+}
+
+/// What all fetchers use.
+#[derive(Debug)]
+pub struct FetcherParts {
+    pub options: FetcherOptions,
+    pub clock: Clock,
+    pub durability: Durability,
+    pub cluster: Cluster,
+    pub peers: Peers,
+    pub detector: Arc<dyn Reachability>,
+    pub lost: LostBrokers,
+    pub directories: Arc<Directories>,
+    pub metrics: Arc<Replication>,
+    pub throttles: Arc<Throttles>,
+    /// Absent without an object store.
+    pub downloads: Option<Arc<Downloads>>,
+}
+
+/// What the publisher and one fetcher share.
+#[derive(Debug, Default)]
+struct Mailbox {
+    is_diskless: bool,
+    /// Changes that the fetcher has not applied yet; `None` removes a partition.
+    changes: Mutex<BTreeMap<Key, Option<Followed>>>,
+    changed: Notify,
+    /// Held while the fetcher writes to a log.
+    writing: Mutex<()>,
+    /// The largest lag in the last response, in records.
+    max_lag: AtomicI64,
+    /// Partitions that back off after an error.
+    failed: AtomicUsize,
+}
+
+impl Mailbox {
+    fn post(&self, key: Key, change: Option<Followed>) {
+        self.changes.lock().insert(key, change);
+        self.changed.notify_one();
+    }
+
+    /// Takes a partition away. The fetcher does not write to it after this returns, even with a response in flight.
+    fn take_away(&self, key: Key) {
+        self.post(key, None);
+        drop(self.writing.lock());
+    }
+
+    /// Runs a write of the fetcher, unless the partition has a change that the fetcher has not applied.
+    fn write<T>(&self, key: &Key, write: impl FnOnce() -> T) -> Option<T> {
+        let _writing = self.writing.lock();
+        let is_outdated = self.changes.lock().contains_key(key);
+        (!is_outdated).then(write)
+    }
+}
+
+/// All fetchers of a broker.
+#[derive(Debug)]
+pub struct Fetchers {
+    parts: Arc<FetcherParts>,
+    tasks: Group,
+    /// The number of worker threads.
+    workers: usize,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By leader and index. A fetcher without partitions has no connection and no timer.
+    fetchers: BTreeMap<(NodeId, u64), Arc<Mailbox>>,
+    assigned: BTreeMap<Key, Assigned>,
+    /// The number of assignments so far, by leader.
+    assignments: BTreeMap<NodeId, u64>,
+    /// `num.replica.fetchers`.
+    fetchers_per_leader: u64,
+}
+
+#[derive(Debug)]
+struct Assigned {
+    leader: NodeId,
+    followed: Followed,
+    mailbox: Arc<Mailbox>,
+}
+
+/// The number of fetchers for each leader, and the byte limit of their responses. The default fetchers divide
+/// `replica.fetch.response.max.bytes` among them, so together they take the memory of one.
+fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
+    let max_bytes = settings.get_int("replica.fetch.response.max.bytes");
+    if settings.explicit("num.replica.fetchers").is_some() {
+        return (settings.get_int("num.replica.fetchers").max(1) as u64, max_bytes);
+    }
+    let partition_bytes = settings.get_int("replica.fetch.max.bytes").max(settings.get_int("message.max.bytes"));
+    let count = ((workers / 2).min(MAX_DEFAULT_FETCHERS) as i32).min(max_bytes / partition_bytes.max(1)).max(1);
+    (count as u64, max_bytes / count)
+}
+
+impl Table {
+    /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
+    fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
+        let assigned =
+            self.assigned.get(key).filter(|it| it.leader == leader && !it.mailbox.is_diskless).map(|it| &it.mailbox);
+        let mut of_leader = self.fetchers.range((leader, 0)..(leader, self.fetchers_per_leader)).map(|(_, it)| it);
+        assigned.or_else(|| of_leader.find(|it| it.changes.lock().contains_key(key))).cloned()
+    }
+}
+
+impl Fetchers {
+    /// The fetchers will run in this group of tasks.
+    pub fn new(parts: FetcherParts, settings: &Settings, tasks: Group) -> Fetchers {
+        let workers = tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let (count, max_bytes) = fetchers_per_leader(settings, workers);
+        parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
+        let table = Table { fetchers_per_leader: count, ..Table::default() };
+        Fetchers { parts: Arc::new(parts), tasks, workers, table: Mutex::new(table) }
+    }
+
+    /// Fetches a partition from this leader from now on.
+    pub fn follow(&self, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
+        let key = (partition.topic_id(), partition.number());
+        let mut table = self.table.lock();
+        if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
+            return;
+        }
+        let current = table.current_fetcher(&key, leader).filter(|_| !partition.is_diskless());
+        let mailbox = current.unwrap_or_else(|| self.next_fetcher(&mut table, leader, partition));
+        let followed = (partition.clone(), epoch);
+        let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
+        if let Some(previous) = table.assigned.insert(key, assigned) {
+            previous.mailbox.post(key, None);
+        }
+        mailbox.post(key, Some(followed));
+    }
+
+    /// The leader's next fetcher in round-robin order, started if necessary. The partition number would not spread
+    /// the load, because a broker leads every n-th partition of a topic.
+    fn next_fetcher(&self, table: &mut Table, leader: NodeId, partition: &Partition) -> Arc<Mailbox> {
+        let assignments = table.assignments.entry(leader).or_default();
+        let is_diskless = partition.is_diskless();
+        let index = if is_diskless { DISKLESS_FETCHER } else { *assignments % table.fetchers_per_leader };
+        *assignments += u64::from(!is_diskless);
+        let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
+            let mailbox = Arc::new(Mailbox { is_diskless, ..Mailbox::default() });
+            self.tasks.spawn(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
+            mailbox
+        });
+        mailbox.clone()
+    }
+
+    /// Spreads the partitions over the number of fetchers in these settings.
+    pub fn reconfigure(&self, settings: &Settings) {
+        let (mut table, (count, max_bytes)) = (self.table.lock(), fetchers_per_leader(settings, self.workers));
+        self.parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
+        if std::mem::replace(&mut table.fetchers_per_leader, count) == count {
+            return;
+        }
+        tracing::info!(fetchers_per_leader = count, "changed the number of replica fetchers");
+        let mut all = std::mem::take(&mut table.assigned);
+        for (&key, assigned) in &mut all {
+            self.reassign(&mut table, key, assigned);
+        }
+        table.assigned = all;
+    }
+
+    /// Moves a partition to another fetcher if `diskless.enable` has changed.
+    pub fn update_diskless(&self, partition: &Partition) {
+        let (mut table, key) = (self.table.lock(), partition.remote_key());
+        if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != partition.is_diskless())
+            && let Some(mut assigned) = table.assigned.remove(&key)
+        {
+            self.reassign(&mut table, key, &mut assigned);
+            table.assigned.insert(key, assigned);
+        }
+    }
+
+    fn reassign(&self, table: &mut Table, key: Key, assigned: &mut Assigned) {
+        let mailbox = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
+        if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
+            // The leader epoch stays, so it does not keep the previous fetcher from writing.
+            assigned.mailbox.take_away(key);
+            mailbox.post(key, Some(assigned.followed.clone()));
+            assigned.mailbox = mailbox;
+        }
+    }
+
+    /// Stops fetching a partition.
+    pub fn remove(&self, partition: &Partition) {
+        let key = (partition.topic_id(), partition.number());
+        if let Some(assigned) = self.table.lock().assigned.remove(&key) {
+            assigned.mailbox.post(key, None);
+        }
+    }
+
+    /// The number of fetchers that have been started.
+    pub fn count(&self) -> usize {
+        self.table.lock().fetchers.len()
+    }
+
+    /// The bytes in the receive buffers of all fetchers.
+    pub fn memory_bytes(&self) -> usize {
+        self.parts.options.memory.used()
+    }
+
+    /// The largest lag behind a leader's high watermark, in records.
+    pub fn max_lag(&self) -> i64 {
+        self.table.lock().fetchers.values().map(|it| it.max_lag.load(Ordering::Relaxed)).max().unwrap_or(0)
+    }
+
+    /// The number of partitions that back off after an error.
+    pub fn failed_partitions(&self) -> usize {
+        self.table.lock().fetchers.values().map(|it| it.failed.load(Ordering::Relaxed)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_fetchers_follow_the_workers_and_take_the_memory_of_one() {
+        let with = |key: &str, value: &str| {
+            let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            Settings::zero_configuration().overlaid(&set, &BTreeMap::new()).unwrap()
+        };
+        for (workers, count) in [(1, 1), (2, 1), (4, 2), (16, 8), (64, 8)] {
+            assert_eq!(
+                fetchers_per_leader(&Settings::zero_configuration(), workers),
+                (count as u64, (10 << 20) / count)
+            );
+        }
+        assert_eq!(fetchers_per_leader(&with("num.replica.fetchers", "1"), 64), (1, 10 << 20));
+        assert_eq!(fetchers_per_leader(&with("replica.fetch.max.bytes", "5000000"), 64), (2, 5 << 20));
+    }
+}

@@ -1,0 +1,109 @@
+//! Configuration as it is in force now: the file's settings, with what the metadata log says on top.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use config::{BrokerLayers, GroupOptions, Settings};
+use metadata::{ClusterImage, ConfigResource};
+use types::NodeId;
+
+/// What was set at run time for this node and for all nodes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LiveConfig {
+    dynamic_broker: BTreeMap<String, String>,
+    dynamic_default: BTreeMap<String, String>,
+}
+
+impl LiveConfig {
+    pub fn of(image: &ClusterImage, node: NodeId) -> LiveConfig {
+        LiveConfig {
+            dynamic_broker: set_for(image, &ConfigResource::broker(node)),
+            dynamic_default: set_for(image, &ConfigResource::cluster()),
+        }
+    }
+
+    /// The layers in which keys are looked up.
+    pub fn layers<'a>(&'a self, settings: &'a Settings) -> BrokerLayers<'a> {
+        BrokerLayers { dynamic_broker: &self.dynamic_broker, dynamic_default: &self.dynamic_default, settings }
+    }
+
+    /// The settings of a group with these of its own, or of one that has none.
+    pub fn group_options(&self, settings: &Settings, set: Option<&BTreeMap<String, String>>) -> GroupOptions {
+        let (layers, nothing) = (self.layers(settings), BTreeMap::new());
+        GroupOptions::resolve(set.unwrap_or(&nothing), |name| layers.value(name))
+    }
+
+    /// What was set for all nodes.
+    pub fn for_all(&self) -> &BTreeMap<String, String> {
+        &self.dynamic_default
+    }
+
+    /// The settings with everything on top that fits.
+    pub fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
+        let mut left = self.clone();
+        // Apache Kafka may have taken one. Here its text would be the password.
+        for layer in [&mut left.dynamic_default, &mut left.dynamic_broker] {
+            let unresolved =
+                layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
+            unresolved.for_each(|(key, _)| {
+                tracing::warn!(key, "ignoring a dynamic sasl.jaas.config that contains a config provider variable")
+            });
+        }
+        loop {
+            let errors = match settings.overlaid(&left.dynamic_default, &left.dynamic_broker) {
+                Ok(overlaid) => return Arc::new(overlaid),
+                Err(errors) => errors,
+            };
+            let mut is_less = false;
+            for error in errors {
+                tracing::warn!(%error, "ignoring a dynamic config");
+                is_less |= left.dynamic_default.remove(error.key()).is_some();
+                is_less |= left.dynamic_broker.remove(error.key()).is_some();
+            }
+            if !is_less {
+                // It is a setting of the file that does not fit what is on top.
+                return settings.clone();
+            }
+        }
+    }
+}
+
+/// The value of a key where nothing is set at run time.
+pub fn in_file(settings: &Settings, name: &str) -> Option<String> {
+    LiveConfig::default().layers(settings).value(name)
+}
+
+/// What was set for a resource, by name.
+pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<String, String> {
+    let set = image.configs_of(resource);
+    set.map(|configs| {
+        configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
+    })
+    .unwrap_or_default()
+}
+
+/// Does the topic set this key to true?
+pub fn is_enabled(image: &ClusterImage, topic: &types::Str, key: &str) -> bool {
+    image.config(&ConfigResource::topic(topic.clone()), key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_does_not_fit_takes_nothing_else_with_it() {
+        let set = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+        };
+        let live = LiveConfig {
+            dynamic_broker: set(&[("max.connections", "7")]),
+            dynamic_default: set(&[("max.connections.per.ip", "0"), ("log.retention.ms", "0")]),
+        };
+        let file = Arc::new(Settings::zero_configuration());
+        let settings = live.settings(&file);
+        assert_eq!(settings.get_int("max.connections"), 7);
+        assert_eq!(settings.get_int("max.connections.per.ip"), file.get_int("max.connections.per.ip"));
+        assert_eq!(settings.retention_ms(), file.retention_ms());
+    }
+}

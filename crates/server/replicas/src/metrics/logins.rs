@@ -1,0 +1,50 @@
+//! `Logins`: how authentications over SASL ended, the first of a connection and those that renew its session (KIP-368).
+
+use observe::{Counter, Page};
+
+/// Authentications since the node started.
+#[derive(Debug, Default)]
+pub struct Logins {
+    succeeded: Counter,
+    failed: Counter,
+    renewed: Counter,
+    not_renewed: Counter,
+    /// Those of clients that cannot renew their session.
+    for_good: Counter,
+}
+
+impl Logins {
+    /// A client has shown who it is.
+    pub fn succeeded(&self, is_renewal: bool, can_renew: bool) {
+        let count = if is_renewal { &self.renewed } else { &self.succeeded };
+        count.add(1);
+        if !can_renew {
+            self.for_good.add(1);
+        }
+    }
+
+    /// It has not.
+    pub fn failed(&self, is_renewal: bool) {
+        let count = if is_renewal { &self.not_renewed } else { &self.failed };
+        count.add(1);
+    }
+
+    /// Every count, under Kafka's name for what is counted.
+    pub fn named(&self) -> [(&'static str, u64); 4] {
+        [
+            ("successful_authentication", self.succeeded.value()),
+            ("failed_authentication", self.failed.value()),
+            ("successful_reauthentication", self.renewed.value()),
+            ("failed_reauthentication", self.not_renewed.value()),
+        ]
+    }
+
+    /// Prints how many there were of each kind.
+    pub fn print(&self, page: &mut Page) {
+        let mut total = |name: &str, count: u64| {
+            page.counter(&format!("kafka_server_socket_server_metrics_{name}_total"), &[], count);
+        };
+        self.named().into_iter().for_each(|(name, count)| total(name, count));
+        total("successful_authentication_no_reauth", self.for_good.value());
+    }
+}

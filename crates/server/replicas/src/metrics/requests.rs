@@ -1,0 +1,320 @@
+//! Requests by API: how many in which version, what failed in them, how large they are, and where their time goes.
+//!
+//! Nothing is looked up and nothing is made while requests are answered, but for the first of each API. Most of them are answered
+//! without a wait: then one time says everything, and it is entered once. What the others waited for, who was told to pause, and
+//! what the socket did not take at once is entered where it happens; the zeros of all the rest are added when the page is printed.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use observe::{Counter, Page, Summary};
+use types::ErrorCode;
+use wire::{ApiKey, Message, UnregisterControllerResponse};
+
+/// The one error that the broker returns and `ErrorCode` lacks.
+const NEWER_ERROR: (i16, &str) =
+    (UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED, "CONTROLLER_ID_NOT_REGISTERED");
+
+/// What is known of a request when it is answered.
+#[derive(Clone, Copy, Debug)]
+pub struct Answered {
+    pub version: i16,
+    /// The length of its frame.
+    pub bytes: usize,
+    /// The time since the frame was whole.
+    pub took: Duration,
+    /// The part of it until the request first waited for something, if it did.
+    pub worked: Option<Duration>,
+    /// How long the client was told to pause.
+    pub pause: Duration,
+}
+
+/// The requests of a node, in the order of the numbers of their APIs.
+#[derive(Debug)]
+pub struct Requests(Vec<OnceLock<Box<OfApi>>>, FetchKinds);
+
+/// Fetch requests once more: those of clients, and those of other nodes.
+type FetchKinds = [OnceLock<Box<OfApi>>; 2];
+
+#[derive(Debug)]
+struct OfApi {
+    api: ApiKey,
+    name: &'static str,
+    versions: Vec<Counter>,
+    /// In the order of the numbers, which begin at −1.
+    errors: Vec<Counter>,
+    /// Answers with at least one error.
+    faulty: Counter,
+    bytes: Summary,
+    /// Those that were answered without a wait.
+    at_once: Summary,
+    /// The others: all of their time, the part before the first wait, and the rest.
+    waited: [Summary; 3],
+    pauses: Summary,
+    /// Answers that the socket did not take at once.
+    sent_late: Summary,
+}
+
+impl Default for Requests {
+    fn default() -> Requests {
+        // Vltava's own APIs have no slot and no metrics: their keys would make the table a hundred times as long.
+        let highest = ApiKey::NEWER_CODES.last().copied().unwrap_or(0);
+        Requests((0..=highest).map(|_| OnceLock::new()).collect(), FetchKinds::default())
+    }
+}
+
+impl Requests {
+    fn of(&self, code: i16) -> Option<&OfApi> {
+        let slot = self.0.get(usize::try_from(code).ok()?)?;
+        if let Some(counts) = slot.get() {
+            return Some(counts);
+        }
+        let (api, name) = (ApiKey::of_request(code)?, ApiKey::request_name(code)?);
+        Some(slot.get_or_init(|| Box::new(OfApi { name, ..OfApi::new(api) })))
+    }
+
+    /// A request was answered.
+    #[cfg(test)]
+    fn answered(&self, api: ApiKey, answered: &Answered) {
+        self.answered_to(false, api.code(), answered);
+    }
+
+    /// The same for a request of a client or of another node.
+    pub fn answered_to(&self, is_peer: bool, api: i16, answered: &Answered) {
+        self.of(api).inspect(|counts| counts.record(answered));
+        if api == ApiKey::Fetch.code() {
+            self.fetches(is_peer).record(answered);
+        }
+    }
+
+    fn fetches(&self, of_peers: bool) -> &OfApi {
+        self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(ApiKey::Fetch)))
+    }
+
+    /// Counts what has failed by what the answer says.
+    pub fn count_errors<M: Message>(&self, api: i16, answer: &M) {
+        let mut is_faulty = false;
+        answer.each_error(&mut |code| {
+            if let Some(counts) = self.of(api) {
+                let known = if code == NEWER_ERROR.0 { code } else { ErrorCode::from_code(code).code() };
+                counts.errors[place_of(known)].add(1);
+                is_faulty = true;
+            }
+        });
+        if let (true, Some(counts)) = (is_faulty, self.of(api)) {
+            counts.faulty.add(1);
+        }
+    }
+
+    /// The socket did not take an answer at once: it was out after so long.
+    pub fn sent_late(&self, api: i16, after: Duration) {
+        let slot = usize::try_from(api).ok().and_then(|place| self.0.get(place));
+        if let Some(counts) = slot.and_then(OnceLock::get) {
+            counts.sent_late.record(after.as_micros() as u64);
+        }
+    }
+
+    /// How long the work on requests of these APIs took, without what they waited for.
+    pub fn work_on(&self, apis: &[ApiKey]) -> Summary {
+        let all = Summary::default();
+        let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
+        for counts in slots.filter_map(OnceLock::get) {
+            let [_, local, _] = &counts.waited;
+            all.record_all(&counts.at_once);
+            all.record_all(local);
+        }
+        all
+    }
+
+    /// The total times of Produce requests, including the wait for replicas.
+    pub fn produce_times(&self) -> Summary {
+        let counts = self.0.get(ApiKey::Produce.code() as usize).and_then(OnceLock::get);
+        counts.map(|counts| together(&counts.at_once, &counts.waited[0])).unwrap_or_default()
+    }
+
+    /// The times of the Fetch requests of clients, without the wait for new records.
+    pub fn consumer_fetch_times(&self) -> Summary {
+        self.1[0].get().map(|counts| together(&counts.at_once, &counts.waited[1])).unwrap_or_default()
+    }
+
+    /// Prints what is known of each API that was asked for.
+    pub fn print(&self, page: &mut Page) {
+        for counts in self.0.iter().filter_map(OnceLock::get) {
+            counts.print(counts.name, page);
+            counts.print_errors(page);
+            if counts.api == ApiKey::Fetch {
+                self.fetches(false).print("FetchConsumer", page);
+                self.fetches(true).print("FetchFollower", page);
+            }
+        }
+    }
+}
+
+fn error_names() -> impl Iterator<Item = (i16, &'static str)> {
+    ErrorCode::ALL.iter().map(|code| (code.code(), code.name())).chain([NEWER_ERROR])
+}
+
+fn place_of(code: i16) -> usize {
+    usize::try_from(code + 1).unwrap_or(0)
+}
+
+impl OfApi {
+    fn record(&self, answered: &Answered) {
+        // Versions that no request can have are not told apart.
+        let version = usize::try_from(answered.version).unwrap_or(0).min(self.versions.len() - 1);
+        self.versions[version].add(1);
+        self.bytes.record(answered.bytes as u64);
+        let micros = |time: Duration| time.as_micros() as u64;
+        match answered.worked {
+            None => self.at_once.record(micros(answered.took)),
+            Some(worked) => {
+                let [all, local, remote] = &self.waited;
+                all.record(micros(answered.took));
+                local.record(micros(worked));
+                remote.record(micros(answered.took.saturating_sub(worked)));
+            }
+        }
+        if !answered.pause.is_zero() {
+            self.pauses.record(micros(answered.pause));
+        }
+    }
+
+    fn new(api: ApiKey) -> OfApi {
+        let counters = |count: usize| std::iter::repeat_with(Counter::default).take(count).collect();
+        let codes = error_names().map(|(code, _)| place_of(code)).max().unwrap_or(0) + 1;
+        OfApi {
+            api,
+            name: api.name(),
+            versions: counters(usize::try_from(*api.versions().end()).unwrap_or(0) + 1),
+            errors: counters(codes),
+            faulty: Counter::default(),
+            bytes: Summary::default(),
+            at_once: Summary::default(),
+            waited: Default::default(),
+            pauses: Summary::default(),
+            sent_late: Summary::default(),
+        }
+    }
+
+    fn print(&self, request: &str, page: &mut Page) {
+        const GROUP: &str = "kafka_network_requestmetrics";
+        for (version, count) in self.versions.iter().enumerate().filter(|(_, count)| count.value() > 0) {
+            let version = version.to_string();
+            let labels = [("request", request), ("version", version.as_str())];
+            page.counter(&format!("{GROUP}_requests_total"), &labels, count.value());
+        }
+        let labels = [("request", request)];
+        page.sizes(&format!("{GROUP}_requestbytes"), &labels, &self.bytes);
+        let [all, local, remote] = &self.waited;
+        let total = together(&self.at_once, all);
+        let with_zeros = |some: &Summary| {
+            let zeros = Summary::default();
+            zeros.record_often(0, total.count().saturating_sub(some.count()));
+            together(some, &zeros)
+        };
+        let mut times = |name: &str, times: &Summary| page.times(&format!("{GROUP}_{name}"), &labels, times);
+        times("totaltimems", &total);
+        times("localtimems", &together(&self.at_once, local));
+        times("remotetimems", &with_zeros(remote));
+        times("throttletimems", &with_zeros(&self.pauses));
+        times("responsesendtimems", &with_zeros(&self.sent_late));
+        // A request is worked on where it was read, and its answer leaves from there: no queue stands in between.
+        let never = with_zeros(&Summary::default());
+        times("requestqueuetimems", &never);
+        times("responsequeuetimems", &never);
+    }
+
+    fn print_errors(&self, page: &mut Page) {
+        let mut count = |error: &str, count: u64| {
+            let labels = [("request", self.name), ("error", error)];
+            page.counter("kafka_network_requestmetrics_errors_total", &labels, count);
+        };
+        let answers: u64 = self.versions.iter().map(Counter::value).sum();
+        count(ErrorCode::None.name(), answers.saturating_sub(self.faulty.value()));
+        for (code, name) in error_names() {
+            match self.errors[place_of(code)].value() {
+                0 => {}
+                errors => count(name, errors),
+            }
+        }
+    }
+}
+
+fn together(some: &Summary, others: &Summary) -> Summary {
+    let all = Summary::default();
+    all.record_all(some);
+    all.record_all(others);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use observe::Registry;
+    use std::sync::Arc;
+    use wire::{FetchResponse, fetch_response};
+
+    fn printed(requests: Requests) -> String {
+        let (registry, requests) = (Registry::default(), Arc::new(requests));
+        registry.collect_with(move |page| requests.print(page));
+        registry.print()
+    }
+
+    #[test]
+    fn every_request_counts_once_in_each_time() {
+        let requests = Requests::default();
+        let ms = Duration::from_millis;
+        let quick = Answered { version: 11, bytes: 100, took: ms(1), worked: None, pause: ms(0) };
+        requests.answered(ApiKey::Fetch, &quick);
+        let held = Answered { version: 12, took: ms(500), worked: Some(ms(2)), pause: ms(30), ..quick };
+        requests.answered(ApiKey::Fetch, &held);
+        requests.sent_late(ApiKey::Fetch.code(), ms(7));
+        let work = requests.work_on(&[ApiKey::Fetch, ApiKey::Produce]);
+        assert_eq!((work.count(), work.sum()), (2, 3_000));
+        let page = printed(requests);
+        for line in [
+            "requests_total{request=\"Fetch\",version=\"11\"} 1",
+            "requests_total{request=\"FetchConsumer\",version=\"12\"} 1",
+            "requestbytes_sum{request=\"Fetch\"} 200",
+            "totaltimems_sum{request=\"Fetch\"} 501",
+            "localtimems_sum{request=\"Fetch\"} 3",
+            "remotetimems_sum{request=\"Fetch\"} 498",
+            "remotetimems_count{request=\"Fetch\"} 2",
+            "throttletimems_sum{request=\"Fetch\"} 30",
+            "responsesendtimems_sum{request=\"Fetch\"} 7",
+            "responsesendtimems_count{request=\"Fetch\"} 2",
+            "requestqueuetimems_count{request=\"Fetch\"} 2",
+            "responsequeuetimems_sum{request=\"Fetch\"} 0",
+            "totaltimems_count{request=\"FetchFollower\"} 0",
+        ] {
+            assert!(page.contains(&format!("kafka_network_requestmetrics_{line}\n")), "{line} in\n{page}");
+        }
+        assert!(!page.contains("Produce"), "{page}");
+    }
+
+    #[test]
+    fn newer_api_is_counted_under_its_own_name() {
+        let requests = Requests::default();
+        requests.count_errors(94, &UnregisterControllerResponse { error_code: 136, ..Default::default() });
+        let page = printed(requests);
+        let line = r#"errors_total{request="UnregisterController",error="CONTROLLER_ID_NOT_REGISTERED"} 1"#;
+        assert!(page.contains(line) && !page.contains("UnregisterBroker"), "{page}");
+    }
+
+    #[test]
+    fn errors_are_counted_by_code_and_the_others_are_none() {
+        let requests = Requests::default();
+        let answered = Answered { version: 11, bytes: 1, took: Duration::ZERO, worked: None, pause: Duration::ZERO };
+        for codes in [&[0, 3, 3][..], &[0]] {
+            let partitions =
+                codes.iter().map(|&error_code| fetch_response::Partition { error_code, ..Default::default() });
+            let topic = fetch_response::Response { partitions: partitions.collect(), ..Default::default() };
+            let answer = FetchResponse { responses: vec![topic], ..Default::default() };
+            requests.count_errors(ApiKey::Fetch.code(), &answer);
+            requests.answered(ApiKey::Fetch, &answered);
+        }
+        let page = printed(requests);
+        assert!(page.contains("errors_total{request=\"Fetch\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"} 2\n"), "{page}");
+        assert!(page.contains("errors_total{request=\"Fetch\",error=\"NONE\"} 1\n"), "{page}");
+    }
+}

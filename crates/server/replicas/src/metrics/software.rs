@@ -1,0 +1,106 @@
+//! `Software`: which clients are connected, by what they say they are (KIP-511).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use observe::Page;
+use parking_lot::Mutex;
+use types::Str;
+
+/// So many kinds are told apart; clients of more kinds are one.
+const MOST_KINDS: usize = 1_000;
+/// Names and versions are told apart by so many characters.
+const LONGEST: usize = 64;
+
+/// Open connections by listener, name and version.
+#[derive(Clone, Debug, Default)]
+pub struct Software(Arc<Mutex<HashMap<Kind, usize>>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Kind {
+    listener: Arc<str>,
+    name: Str,
+    version: Str,
+}
+
+/// A connection that has said what it is; counted until this is dropped.
+#[derive(Debug)]
+pub struct Introduced {
+    all: Software,
+    kind: Kind,
+    name: Str,
+}
+
+impl Software {
+    /// A client says what it is.
+    pub fn introduce(&self, listener: &Arc<str>, name: &str, version: &str) -> Introduced {
+        let short = |text: &str| Str::from(text.get(..LONGEST).unwrap_or(text));
+        let mut kinds = self.0.lock();
+        let mut kind = Kind { listener: listener.clone(), name: short(name), version: short(version) };
+        if kinds.len() >= MOST_KINDS && !kinds.contains_key(&kind) {
+            (kind.name, kind.version) = (Str::from_static("other"), Str::EMPTY);
+        }
+        *kinds.entry(kind.clone()).or_default() += 1;
+        Introduced { all: self.clone(), kind, name: name.into() }
+    }
+
+    /// Prints how many connections there are of each kind.
+    pub fn print(&self, page: &mut Page) {
+        let kinds = self.0.lock().clone();
+        for (Kind { listener, name, version }, count) in &kinds {
+            let labels = [
+                ("clientSoftwareName", name.as_str()),
+                ("clientSoftwareVersion", version.as_str()),
+                ("listener", &**listener),
+            ];
+            page.gauge("kafka_server_socket_server_metrics_connections_software", &labels, *count as f64);
+        }
+    }
+}
+
+impl Introduced {
+    /// The whole name, as the client gave it.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The version, shortened. It is empty if there are too many kinds of clients.
+    pub fn version(&self) -> &Str {
+        &self.kind.version
+    }
+}
+
+impl Drop for Introduced {
+    fn drop(&mut self) {
+        let mut kinds = self.all.0.lock();
+        if let Some(count) = kinds.get_mut(&self.kind) {
+            *count -= 1;
+            if *count == 0 {
+                kinds.remove(&self.kind);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_is_connected_counts_and_many_kinds_are_one() {
+        let (software, listener) = (Software::default(), Arc::from("PLAINTEXT"));
+        let count = |name: &str| {
+            let kinds = software.0.lock();
+            kinds.iter().find(|(kind, _)| kind.name.as_str() == name).map(|(_, count)| *count)
+        };
+        let clients = [software.introduce(&listener, "kgo", "1"), software.introduce(&listener, "kgo", "1")];
+        assert_eq!((count("kgo"), clients[0].name()), (Some(2), "kgo"));
+        drop(clients);
+        assert_eq!(count("kgo"), None);
+        let versions = (0..MOST_KINDS + 5).map(|version| software.introduce(&listener, "x", &version.to_string()));
+        let crowd: Vec<Introduced> = versions.collect();
+        assert_eq!(count("other"), Some(5));
+        drop(crowd);
+        assert!(software.0.lock().is_empty());
+    }
+}

@@ -1,0 +1,69 @@
+//! Bytes a second for all threads of a kind together: of compaction, of moves between log directories.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::Clock;
+use tokio_util::sync::CancellationToken;
+
+/// What was taken so far.
+#[derive(Debug, Default)]
+pub struct Pace(Mutex<Paid>);
+
+#[derive(Debug, Default)]
+struct Paid {
+    /// When it is paid for, on the monotonic clock.
+    at: Duration,
+    /// At so many bytes a second.
+    bytes_per_second: f64,
+}
+
+impl Pace {
+    /// Takes so many bytes, and waits as long as they must wait. False: the work ends early.
+    pub fn take(&self, bytes: u64, bytes_per_second: f64, clock: &Clock, stop: &CancellationToken) -> bool {
+        let wait = self.reserve(bytes, bytes_per_second, clock.monotonic());
+        if !wait.is_zero() && !stop.is_cancelled() {
+            tokio::runtime::Handle::current().block_on(async {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = tokio::time::sleep(wait) => {}
+                }
+            });
+        }
+        !stop.is_cancelled()
+    }
+
+    /// Takes these bytes, and returns how long the earlier ones must still wait.
+    pub fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
+        let seconds = bytes as f64 / bytes_per_second.max(1.0);
+        // Below a microsecond there is nothing to wait for, and without a limit there never is.
+        let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return Duration::ZERO };
+        let mut paid = self.0.lock();
+        let mut wait = paid.at.saturating_sub(now);
+        // What is owed is owed in bytes: under another limit it takes another time.
+        if paid.bytes_per_second != bytes_per_second {
+            let seconds = wait.as_secs_f64() * paid.bytes_per_second.max(1.0) / bytes_per_second.max(1.0);
+            wait = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::ZERO);
+        }
+        *paid = Paid { at: now.saturating_add(wait).saturating_add(cost), bytes_per_second };
+        wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_wait_for_those_before_them() {
+        let pace = Pace::default();
+        let at = Duration::from_secs;
+        assert_eq!(pace.reserve(1000, 500.0, at(10)), Duration::ZERO);
+        assert_eq!(pace.reserve(500, 500.0, at(10)), at(2));
+        assert_eq!(pace.reserve(500, 500.0, at(12)), at(1));
+        assert_eq!(pace.reserve(500, 500.0, at(100)), Duration::ZERO, "what was not used is gone");
+        assert_eq!(pace.reserve(0, 5_000.0, at(100)), Duration::from_millis(100), "what is owed takes less time now");
+        assert_eq!(pace.reserve(u64::MAX, f64::MAX, at(200)), Duration::ZERO);
+        assert_eq!(pace.reserve(1, f64::MAX, at(200)), Duration::ZERO);
+    }
+}

@@ -1,0 +1,141 @@
+//! The acknowledgement lease: when a leader may acknowledge records that a possible successor lacks.
+//!
+//! It may while both hold:
+//!
+//! - The active controller has vouched for this broker within the last 240 ms (`detector/grants.rs`).
+//! - Enough followers fetch the partition that the controller would not move it (`controller/reachability.rs`).
+//!
+//! Otherwise the response waits until they hold again, or until every possible successor has the records. So a late
+//! probe costs a round of replication and no error, and a cut costs at most the records of one lease.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use observe::{Counter, Seldom};
+use replication::Leader;
+use types::{ErrorCode, Offset, canary};
+
+use super::lease::millis;
+use super::role::Role;
+use super::{Partition, Unacknowledged};
+
+/// Reports of lost records per minute.
+const MAX_LINES: u32 = 100;
+
+/// The broker's part of the lease.
+#[derive(Debug)]
+pub struct AckLease {
+    /// In milliseconds of the monotonic clock; `u64::MAX` without fast failure detection.
+    until: AtomicU64,
+    /// The controller may replace this broker because it is unfit, although its probes arrive.
+    is_suspended: AtomicBool,
+    /// A follower that lacks records counts as cut off when it has not fetched for this time.
+    follower_timeout: Duration,
+    /// Produce responses that have waited for the lease.
+    pub delayed_responses: Counter,
+    /// Records that were truncated although this broker had acknowledged them with `acks=1`.
+    pub lost_records: Counter,
+}
+
+impl AckLease {
+    pub(super) fn new(follower_timeout: Duration) -> AckLease {
+        AckLease {
+            until: AtomicU64::new(u64::MAX),
+            is_suspended: AtomicBool::new(false),
+            follower_timeout,
+            delayed_responses: Counter::default(),
+            lost_records: Counter::default(),
+        }
+    }
+
+    /// `Duration::MAX` turns the lease off.
+    pub fn renew(&self, until: Duration) {
+        self.until.store(millis(until), Ordering::Release);
+    }
+
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.until.load(Ordering::Relaxed) != u64::MAX || self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    pub fn holds(&self, now: Duration) -> bool {
+        millis(now) < self.until.load(Ordering::Acquire) && !self.is_suspended.load(Ordering::Relaxed)
+            || canary::planted("lease-never-expires")
+    }
+}
+
+impl Partition {
+    /// Must the acknowledgement of these records pass [`Partition::lease_state`]? If not, it counts as given.
+    #[inline]
+    pub fn needs_ack_lease(&self, records: Unacknowledged) -> bool {
+        let is_enabled = self.context.activity.lease.acks.is_enabled();
+        if !is_enabled {
+            self.note_acknowledged(records);
+        }
+        is_enabled && (!records.needs_isr || self.can_elect_outside_isr())
+    }
+
+    /// The error code for the producer, or `None` while the response must wait.
+    pub fn lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
+        let (lease, Unacknowledged { term, end, needs_isr, .. }) = (&self.context.activity.lease.acks, records);
+        // Read before the role, because a new lease starts after the metadata that has ended the term.
+        let holds = lease.holds(now);
+        match &*self.role.lock() {
+            Role::Leader(current, leader) if *current == term => {
+                let is_safe = needs_isr && leader.in_sync().len() > 1
+                    || holds && has_enough_followers(leader, lease.follower_timeout, now)
+                    || self.successors(leader).all(|it| it.log_end >= end);
+                if is_safe {
+                    self.note_acknowledged(records);
+                }
+                is_safe.then_some(ErrorCode::None)
+            }
+            Role::Follower { last_term: Some(ended), .. }
+                if ended.term == term && ended.high_watermark >= end && ended.in_sync > 1 =>
+            {
+                Some(ErrorCode::None)
+            }
+            _ => Some(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    /// Returns early if replication or the end of the term decides. Nothing signals a renewal of the lease.
+    pub async fn lease_decided(&self, records: Unacknowledged) {
+        self.commits.wait(records.end, || self.lease_state(records, self.context.clock.monotonic()).is_some()).await;
+    }
+
+    fn note_acknowledged(&self, records: Unacknowledged) {
+        if !records.needs_isr {
+            self.acks_1_end.fetch_max(records.end, Ordering::Relaxed);
+        }
+    }
+
+    /// Follows a truncation of the log that ended at `from`. A restarted broker does not know what it has acknowledged.
+    pub(super) fn report_lost_acks(&self, from: Offset) {
+        let first_offset = self.log_end();
+        let end = self.acks_1_end.fetch_min(first_offset, Ordering::Relaxed).min(from);
+        if end <= first_offset {
+            return;
+        }
+        let records = (end - first_offset) as u64;
+        self.context.activity.lease.acks.lost_records.add(records);
+        static LINE: Seldom = Seldom::new();
+        LINE.say_up_to(MAX_LINES, self.context.clock.monotonic(), |left_out| {
+            tracing::warn!(
+                target: "replication", partition = %self, records, first_offset, last_offset = end - 1, left_out,
+                "lost records that were acknowledged with acks=1, because the new leader does not have them; use \
+                 acks=all, or raise vltava.failure.detection.timeout.ms if a short outage has replaced this leader"
+            );
+        });
+    }
+}
+
+/// The controller replaces a leader that would be left alone or below `min.insync.replicas`, if the ISR is large enough
+/// for another member to do better.
+fn has_enough_followers(leader: &Leader, timeout: Duration, now: Duration) -> bool {
+    let required = leader.required_in_sync().max(2);
+    leader.in_sync().len() < required || leader.responsive_followers(timeout, now) + 1 >= required
+}

@@ -1,0 +1,107 @@
+//! When appended records may be acknowledged: they are committed in the term of their append, and on disk where
+//! `vltava.durability` or the topic requires that.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use types::{ErrorCode, Offset, canary};
+
+use super::role::Role;
+use super::{Partition, Term, Waiter};
+
+/// Appended records that wait for their acknowledgement.
+#[derive(Clone, Copy, Debug)]
+pub struct Unacknowledged {
+    pub term: Term,
+    /// The offset after the last record.
+    pub end: Offset,
+    /// The whole ISR must have them (`acks=all`).
+    pub needs_isr: bool,
+    /// They must be on this broker's disk, whatever the size of the ISR is by then.
+    pub needs_disk: bool,
+}
+
+impl Partition {
+    /// Waits until the records may be acknowledged.
+    pub async fn acknowledged(self: &Arc<Partition>, records: Unacknowledged, deadline: Instant) -> ErrorCode {
+        let Unacknowledged { term, end, needs_isr, mut needs_disk } = records;
+        if needs_isr {
+            match self.committed(term, end, deadline).await {
+                Ok(in_sync) => needs_disk |= self.context.durability.needs_sync(in_sync),
+                Err(code) => return code,
+            }
+        }
+        if !needs_disk {
+            return ErrorCode::None;
+        }
+        match self.synced(end, deadline).await {
+            // After the term, other records may be at these offsets.
+            ErrorCode::None if self.epoch_in(term).is_none() => ErrorCode::NotLeaderOrFollower,
+            code => code,
+        }
+    }
+
+    /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.
+    pub async fn committed(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
+        tasks::timeout_at(deadline, self.decided(term, end)).await;
+        self.commit_state(term, end).unwrap_or(Err(ErrorCode::RequestTimedOut))
+    }
+
+    /// Waits until the records of this term before `end` are committed, or no longer can be.
+    pub async fn decided(&self, term: Term, end: Offset) {
+        self.commits.wait(end, || self.commit_state(term, end).is_some()).await;
+    }
+
+    /// `None` while the records are not committed and still can be.
+    fn commit_state(&self, term: Term, end: Offset) -> Option<Result<usize, ErrorCode>> {
+        match &*self.role.lock() {
+            Role::Leader(current, leader) if *current == term => {
+                let in_sync = leader.has_enough_in_sync().then_some(leader.in_sync().len());
+                (leader.high_watermark() >= end).then_some(in_sync.ok_or(ErrorCode::NotEnoughReplicasAfterAppend))
+            }
+            Role::Follower { last_term: Some(ended), .. } if ended.term == term && ended.high_watermark >= end => {
+                Some(Ok(ended.in_sync))
+            }
+            _ if canary::planted("wait-ignores-term") => (self.log.high_watermark() >= end).then_some(Ok(2)),
+            _ => Some(Err(ErrorCode::NotLeaderOrFollower)),
+        }
+    }
+
+    /// The offset below which the records of this term may be acknowledged now; `None` once the term has ended.
+    pub fn acknowledged_end(&self, term: Term) -> Option<Offset> {
+        let role = self.role.lock();
+        let Role::Leader(current, leader) = &*role else { return None };
+        let needs_disk = self.context.durability.needs_sync(leader.in_sync().len())
+            || self.log.needs_sync(self.context.clock.now_ms());
+        let on_disk = if needs_disk { self.log.synced_offset() } else { Offset::MAX };
+        (*current == term).then_some(leader.high_watermark().min(on_disk))
+    }
+
+    /// Waits until every follower that could be elected has stored a log start offset of at least `offset`.
+    pub async fn deleted_on_followers(&self, offset: Offset, deadline: Instant) -> ErrorCode {
+        let state = || match self.as_leader(|leader| leader.low_watermark()) {
+            Some(lowest) => lowest.is_none_or(|lowest| lowest >= offset).then_some(ErrorCode::None),
+            None => Some(ErrorCode::NotLeaderOrFollower),
+        };
+        self.wait_until(deadline, state).await.unwrap_or(ErrorCode::RequestTimedOut)
+    }
+
+    /// Returns the first result of `look`, which runs after every change of the partition; `None` at the deadline.
+    pub async fn wait_until<T>(&self, deadline: Instant, look: impl Fn() -> Option<T>) -> Option<T> {
+        if let Some(found) = look() {
+            return Some(found);
+        }
+        let waiter = Waiter::default();
+        let _entered = self.waiters.enter(&waiter);
+        loop {
+            if let Some(found) = look() {
+                return Some(found);
+            }
+            tokio::select! {
+                biased;
+                () = tasks::sleep_until(deadline) => return None,
+                () = waiter.changed() => {}
+            }
+        }
+    }
+}

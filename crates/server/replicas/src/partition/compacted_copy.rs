@@ -1,0 +1,112 @@
+//! The copy of a log from which compaction has removed tombstones or transaction markers.
+//!
+//! Below its purged offset, a log is consistent only as a whole. A follower that combined two logs there could keep a
+//! value without its tombstone, or a transaction without its marker. So a copy continues under another leader only if
+//! its earlier sources had compacted all that this leader has purged, and only from outside any transaction.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use storage::{LogDirectory, Purged, StorageError, Truncation};
+use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
+use wire::UnknownTags;
+
+use super::Partition;
+
+/// The tagged field of a partition in a Fetch response that holds the leader's purged offset, and the offset up to which
+/// it has compacted, as int64. It is sent only to a follower that fetches below the first. Earlier versions omit the second.
+pub const PURGED_OFFSET_TAG: u32 = 10040;
+
+/// What the leader of this epoch has purged above the fetch offset.
+pub(super) fn decode(tags: &UnknownTags, epoch: LeaderEpoch) -> Purged {
+    let field = tags.as_slice().iter().find(|(tag, _)| *tag == PURGED_OFFSET_TAG);
+    let offsets = field.map_or(&[][..], |(_, bytes)| bytes.as_chunks().0);
+    let [offset, cleaned] = [0, 1].map(|index| offsets.get(index).copied().map_or(0, Offset::from_be_bytes));
+    Purged { offset, copied_in: epoch, cleaned: cleaned.max(offset) }
+}
+
+impl Partition {
+    /// The purged offset that a follower with this fetch offset must be sent.
+    pub fn purged_above(&self, offset: Offset) -> Option<Offset> {
+        let purged = self.log.purged_offset().unwrap_or_else(|_| self.log.closed_end());
+        // An unclean election can choose a replica that had not copied the log up to its purged offset.
+        (purged > offset).then(|| purged.min(self.log_end()))
+    }
+
+    /// The content of [`PURGED_OFFSET_TAG`] for a follower with this fetch offset.
+    pub fn purged_field(&self, offset: Offset) -> Option<Bytes> {
+        let offsets = [self.purged_above(offset)?, self.log.cleaned_end()];
+        Some(offsets.map(Offset::to_be_bytes).as_flattened().to_vec().into())
+    }
+
+    /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have compacted
+    /// less than the earlier ones.
+    pub(super) fn cap_purged_offset(&self, source: LeaderEpoch) -> Result<(), StorageError> {
+        if self.log.purged_offset()? == 0 {
+            return Ok(());
+        }
+        let (own, end) = (self.log.purged()?, self.log_end());
+        if own.offset <= end && (own.cleaned <= end || own.copied_in == source) {
+            return Ok(());
+        }
+        let capped = Purged::own(own.offset.min(end));
+        tasks::block_in_place(|| self.log.update_purged(|purged| *purged = capped))
+    }
+
+    /// Returns whether fetched records may be appended.
+    pub(super) fn follow_purged_offset(
+        &self,
+        directory: &Arc<LogDirectory>,
+        leader_start: Offset,
+        leader: Purged,
+    ) -> Result<bool, StorageError> {
+        if leader.offset == 0 || leader.offset <= self.log_end() || canary::planted("follower-ignores-purged-offset") {
+            return self.cap_purged_offset(leader.copied_in).map(|()| true);
+        }
+        let own = self.log.purged()?;
+        if own.copied_in == leader.copied_in && own.offset >= leader.offset {
+            return Ok(true);
+        }
+        // The records of this response may be older than the leader's compaction, so the next response is the first to count.
+        tasks::block_in_place(|| self.change_source(directory, leader_start, own, leader)).map(|()| false)
+    }
+
+    fn change_source(
+        &self,
+        directory: &Arc<LogDirectory>,
+        leader_start: Offset,
+        own: Purged,
+        leader: Purged,
+    ) -> Result<(), StorageError> {
+        if self.log_end() <= leader_start || self.log.size() == 0 {
+            return self.log.update_purged(|purged| *purged = leader);
+        }
+        // A member of the ISR could be elected. It makes no progress, so the leader removes it.
+        if self.is_in_isr() {
+            return Ok(());
+        }
+        // Earlier versions stored no such offset. A log is compacted at least as far as it is purged.
+        let cleaned = if own.cleaned == 0 { own.offset } else { own.cleaned };
+        let is_copy = own.copied_in != NO_EPOCH && self.log_end() < cleaned;
+        if is_copy && leader.offset <= cleaned {
+            if let Some(open) = self.log.active_producers()?.iter().filter_map(|it| it.transaction_start).min()
+                && open.max(self.log_start()) < self.log_end()
+            {
+                // This can open an earlier transaction, which the next response deals with.
+                let truncated = self.log.truncate_to(open.max(self.log_start()));
+                self.note_truncation(directory);
+                return truncated.map(drop);
+            }
+            // The rest of the log comes from this leader, so a higher purged offset would overstate its compaction.
+            let merged = Purged { cleaned: cleaned.min(leader.cleaned), ..leader };
+            return self.log.update_purged(|purged| *purged = merged);
+        }
+        if is_copy && self.log_end() < own.offset {
+            tracing::info!(target: "replication", partition = %self, copied = self.log_end(), purged = leader.offset,
+                "restarting the copy of a compacted log, because this leader has removed more tombstones than the last");
+        } else {
+            self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
+        }
+        self.restart_log(directory, leader_start.max(0))
+    }
+}

@@ -1,0 +1,83 @@
+//! Why a partition refuses.
+
+use batch::{BatchError, RecordError};
+use storage::StorageError;
+use types::{ErrorCode, LeaderEpoch, Offset};
+
+/// Why records were not appended.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendError {
+    /// What the client sent is not right.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// The log refuses, or cannot be written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The topic is a copy that this mirror maintains.
+    #[error(
+        "the topic is a read-only copy that mirror '{0}' maintains: write to the source, or run `vltava mirrors promote {0}`"
+    )]
+    Mirrored(Box<str>),
+    /// Another node leads.
+    #[error("this broker is not the leader of the partition")]
+    NotLeader,
+    /// A diskless partition has exceeded `vltava.diskless.backlog.ms`.
+    #[error(
+        "uploads to the object store are too far behind; run `vltava store check`, or set vltava.diskless.direct=auto"
+    )]
+    UploadBacklog,
+    /// `min.insync.replicas` is not met.
+    #[error("the ISR has {in_sync} replica(s), but {required} are required")]
+    NotEnoughReplicas {
+        /// In sync now.
+        in_sync: usize,
+        /// `min.insync.replicas`.
+        required: usize,
+    },
+}
+
+impl AppendError {
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            AppendError::Batch(error) => error.code(),
+            AppendError::Storage(error) => error.code(),
+            AppendError::Mirrored(_) => ErrorCode::PolicyViolation,
+            AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
+            AppendError::NotEnoughReplicas { .. } | AppendError::UploadBacklog => ErrorCode::NotEnoughReplicas,
+        }
+    }
+
+    /// What is wrong with single records.
+    pub fn record_errors(&self) -> &[RecordError] {
+        match self {
+            AppendError::Batch(error) => error.record_errors(),
+            _ => &[],
+        }
+    }
+}
+
+/// Why nothing was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadError {
+    /// With this code.
+    Refused(ErrorCode),
+    /// The reader's log is not a prefix of this one.
+    Diverging {
+        /// The largest epoch not above the reader's.
+        epoch: LeaderEpoch,
+        /// Where it ends.
+        end_offset: Offset,
+    },
+}
+
+impl From<ErrorCode> for ReadError {
+    fn from(code: ErrorCode) -> ReadError {
+        ReadError::Refused(code)
+    }
+}
+
+impl From<StorageError> for ReadError {
+    fn from(error: StorageError) -> ReadError {
+        ReadError::Refused(error.code())
+    }
+}

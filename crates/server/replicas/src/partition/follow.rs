@@ -1,0 +1,134 @@
+//! The follower's writes: it appends what it fetched, and truncates what the leader does not have. Each names the
+//! leader epoch that the fetcher follows, and fails once the role has changed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use batch::BatchView;
+use bytes::Bytes;
+use replication::{Position, truncation_offset};
+use storage::{LogDirectory, Room, StorageError};
+use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
+use wire::fetch_response;
+
+use super::role::Role;
+use super::{AppendError, LogStart, Partition, compacted_copy};
+
+impl Partition {
+    /// Where this replica's log ends, for a fetch in this leader epoch.
+    pub fn position(&self, leader_epoch: LeaderEpoch) -> Position {
+        let (log_start, fetch_offset) = (self.stored_log_start(), self.log_end());
+        let last_fetched_epoch = self.log.latest_epoch().filter(|_| fetch_offset > 0).unwrap_or(NO_EPOCH);
+        Position { leader_epoch, fetch_offset, last_fetched_epoch, log_start }
+    }
+
+    /// Appends fetched batches, and takes over the leader's high watermark and log start offset.
+    pub fn append_fetched(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &Arc<LogDirectory>,
+        records: &Bytes,
+        fetched: &fetch_response::Partition,
+    ) -> Result<(), AppendError> {
+        let (leader_start, high_watermark) = (fetched.log_start_offset, fetched.high_watermark);
+        let purged = compacted_copy::decode(&fetched.unknown_tags, epoch);
+        let deletion = LogStart::decode(&fetched.unknown_tags).and_then(|it| it.deletion);
+        let (before, space) = ((self.high_watermark(), self.log_start()), self.check_free_space(directory));
+        let appended = self.as_follower(epoch, || {
+            self.checkpoint_truncation()?;
+            if !records.is_empty() && space.is_ok() {
+                if !self.follow_purged_offset(directory, leader_start, purged)? {
+                    return Ok(());
+                }
+                // DeleteRecords can leave the leader's log start offset inside a batch, which is fetched whole.
+                let end = self.log_end();
+                if let Ok(first) = BatchView::parse_stored(records)
+                    && (0..end).contains(&first.base_offset())
+                    && self.log.size() == 0
+                    && !self.is_remote(self.log_start())
+                {
+                    first.check_crc()?;
+                    self.restart_log(directory, first.base_offset())?;
+                    self.checkpoint_truncation()?;
+                }
+                self.append_from_leader(epoch, records, fetched)?;
+                self.truncations.fetched_end.store(self.log_end(), Ordering::Relaxed);
+            }
+            self.log.advance_high_watermark(high_watermark);
+            self.follow_log_start(LogStart { offset: leader_start, deletion })
+        });
+        if (self.high_watermark(), self.log_start()) != before {
+            self.context.activity.high_watermarks.raise();
+            self.waiters.wake();
+            if canary::planted("wait-ignores-term") {
+                self.commits.wake_up_to(self.high_watermark());
+            }
+        }
+        appended?;
+        self.note_fetched();
+        if records.is_empty() { Ok(()) } else { Ok(space?) }
+    }
+
+    /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
+    pub(super) fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
+        let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
+        if directory.room() < limit {
+            Ok(())
+        } else {
+            Err(StorageError::NearlyFull { path: directory.path().to_owned() })
+        }
+    }
+
+    /// Truncates after a diverging-epoch response: `common_epoch` ends at `leader_end` in the leader's log.
+    pub fn truncate_diverging(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &Arc<LogDirectory>,
+        (common_epoch, leader_end): (LeaderEpoch, Offset),
+    ) -> Result<(), AppendError> {
+        self.as_follower(epoch, || {
+            let own = self.log.epoch_end_offset(common_epoch)?;
+            let own_end = (own.epoch != NO_EPOCH).then_some(own.end_offset);
+            self.truncate(directory, truncation_offset(leader_end, own_end, self.log_end()))
+        })
+    }
+
+    /// Moves the log end into the leader's range of offsets, after OFFSET_OUT_OF_RANGE.
+    pub fn move_into_range(
+        &self,
+        epoch: LeaderEpoch,
+        directory: &Arc<LogDirectory>,
+        (leader_start, leader_end): (Offset, Offset),
+    ) -> Result<(), AppendError> {
+        self.as_follower(epoch, || match self.log_end() {
+            end if end > leader_end => self.truncate(directory, leader_end),
+            end if end < leader_start => {
+                tracing::info!(target: "replication", partition = %self, end, leader_start, "the leader has deleted the records after this replica's log end offset; restarting at the \
+                     leader's log start offset");
+                self.restart_log(directory, leader_start)
+            }
+            // No leader has written an epoch above the current one. A corrupt last batch can give it to the log.
+            _ => match self.log.epoch_starts()?.into_iter().find(|start| start.epoch > epoch) {
+                Some(start) => self.truncate(directory, start.start_offset),
+                None => Ok(()),
+            },
+        })
+    }
+
+    pub(super) fn as_follower(
+        &self,
+        epoch: LeaderEpoch,
+        write: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), AppendError> {
+        self.with_patience(|| {
+            let _gate = self.lock_write_gate();
+            let follows = matches!(*self.role.lock(), Role::Follower { epoch: current, .. } if current == epoch);
+            if !follows && !canary::planted("fetched-batch-ignores-role") {
+                return Err(AppendError::NotLeader);
+            }
+            let written = write();
+            self.log.record_end();
+            Ok(written?)
+        })
+    }
+}

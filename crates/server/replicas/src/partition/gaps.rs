@@ -1,0 +1,86 @@
+//! Gaps between offsets in replication. A leader tells its followers where its log may have gaps, and a follower takes
+//! no others.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use storage::{GapLimits, Log, LogDirectory, StorageError};
+use types::{LeaderEpoch, Offset};
+use wire::{UnknownTags, fetch_response};
+
+use super::Partition;
+
+/// The tagged field with a log's [`GapLimits`] as two int64s, in a partition of a Fetch response and in a replica's report.
+const TAG: u32 = 10043;
+
+/// Adds the limits to a response.
+pub fn encode(limits: GapLimits, tags: &mut UnknownTags) {
+    tags.push(TAG, [limits.known, limits.inherited].map(Offset::to_be_bytes).concat().into());
+}
+
+/// The limits in a response. Apache Kafka and earlier versions send none.
+pub fn decode(tags: &UnknownTags) -> Option<GapLimits> {
+    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let (known, rest) = bytes.split_first_chunk()?;
+    Some(GapLimits { known: Offset::from_be_bytes(*known), inherited: Offset::from_be_bytes(*rest.first_chunk()?) })
+}
+
+/// A log's limits. Inherited gaps count as known if `cleaner-offset-checkpoint` shows an earlier compaction.
+pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimits, StorageError> {
+    let mut limits = log.gap_limits()?;
+    if let Some(directory) = directory.filter(|_| limits.known < limits.inherited)
+        && directory.cleaned_to()?.get(log.partition()).is_some_and(|offset| *offset > 0)
+    {
+        limits.known = limits.inherited;
+    }
+    Ok(limits)
+}
+
+impl Partition {
+    /// The limits that go with the records from this offset on. New records without gaps need none, which keeps the
+    /// field out of nearly all responses, unless a follower would then take any gap.
+    pub fn gap_limits_from(&self, offset: Offset) -> Option<GapLimits> {
+        let limits = self.log.gap_limits().ok()?;
+        let log_end = self.log_end();
+        (offset < limits.end().max(self.high_watermark()) || self.expects_gaps())
+            .then(|| GapLimits { known: limits.known.min(log_end), inherited: limits.inherited.min(log_end) })
+    }
+
+    fn expects_gaps(&self) -> bool {
+        self.log.options().compact || self.is_mirrored()
+    }
+
+    /// Appends fetched batches, unless they have a gap that the leader's log cannot have.
+    pub(super) fn append_from_leader(
+        &self,
+        epoch: LeaderEpoch,
+        records: &Bytes,
+        fetched: &fetch_response::Partition,
+    ) -> Result<(), StorageError> {
+        let mut unexplained = None;
+        self.log.append_with_gaps(records, epoch, |gap| {
+            let limits = decode(&fetched.unknown_tags).or_else(|| self.assumed_limits(&gap, fetched.high_watermark))?;
+            if gap.end > limits.known {
+                unexplained.get_or_insert(gap.start);
+            }
+            Some(limits)
+        })?;
+        if let Some(offset) = unexplained {
+            self.note_inherited_gap(offset);
+        }
+        Ok(())
+    }
+
+    /// The limits for a gap from a leader that sends none. Its topic may have been compacted at any time, so the gap is
+    /// taken, and then compared with the other replicas.
+    fn assumed_limits(&self, gap: &Range<Offset>, high_watermark: Offset) -> Option<GapLimits> {
+        let end = gap.end.max(high_watermark);
+        // Compaction stays below the high watermark, and only a mirror appends gaps above it.
+        let is_flipped_bit = gap.end > high_watermark && (gap.start ^ gap.end).count_ones() == 1;
+        if self.expects_gaps() {
+            Some(GapLimits { known: end, inherited: 0 })
+        } else {
+            (!is_flipped_bit).then_some(GapLimits { known: 0, inherited: end })
+        }
+    }
+}

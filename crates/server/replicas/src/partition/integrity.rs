@@ -1,0 +1,117 @@
+//! What is wrong with a replica's log: corrupt segments, and tombstones that wait for other replicas.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::Ordering;
+
+use storage::{Gaps, StorageError};
+use types::{LeaderEpoch, NodeId, Offset};
+
+use super::Partition;
+
+/// The findings about one replica.
+#[derive(Debug, Default)]
+pub(super) struct Integrity {
+    /// By base offset, with the kind of read that shows the corruption.
+    corrupt: BTreeMap<Offset, Gaps>,
+    is_replaceable: bool,
+    /// The start of a gap without a known cause that a leader has sent, or that a read has passed.
+    inherited_gap: Option<Offset>,
+    awaited: Vec<Awaited>,
+}
+
+/// A replica for which the last compaction kept expired tombstones or markers.
+#[derive(Clone, Copy, Debug)]
+pub struct Awaited {
+    pub node: NodeId,
+    /// It was in the ISR, but did not respond.
+    pub is_silent: bool,
+}
+
+impl Partition {
+    /// Starts a repair if this error of a read means corruption.
+    pub(crate) fn note_damage(&self, error: &StorageError) {
+        if let StorageError::Damaged { path, .. } = error {
+            let segment = storage::inspect::base_offset(path).unwrap_or_else(|| self.log.closed_end());
+            self.note_corruption(segment, Gaps::Allowed, error);
+        }
+    }
+
+    /// Starts the repair of the segment with this base offset.
+    pub fn note_corruption(&self, segment: Offset, gaps: Gaps, error: &dyn Display) {
+        let mut integrity = self.integrity.lock();
+        if integrity.corrupt.get(&segment).is_none_or(|known| *known < gaps) {
+            integrity.corrupt.insert(segment, gaps);
+            self.note_alert();
+            self.damaged.store(true, Ordering::Relaxed);
+            self.context.activity.corruption.notify_one();
+            tracing::error!(partition = %self, segment, %error, "a log is corrupt: fetches of the corrupt range fail with CORRUPT_MESSAGE; the log is not truncated");
+        }
+    }
+
+    /// Has a gap compared with the other replicas now, and not only when the scan reaches it.
+    pub(super) fn note_inherited_gap(&self, offset: Offset) {
+        self.integrity.lock().inherited_gap.get_or_insert(offset);
+        self.context.activity.corruption.notify_one();
+    }
+
+    pub fn take_inherited_gap(&self) -> Option<Offset> {
+        self.integrity.lock().inherited_gap.take()
+    }
+
+    /// The segment was repaired or deleted.
+    pub(crate) fn forget_corruption(&self, segment: Offset) {
+        let mut integrity = self.integrity.lock();
+        integrity.corrupt.remove(&segment);
+        integrity.is_replaceable &= !integrity.corrupt.is_empty();
+        self.damaged.store(!integrity.corrupt.is_empty(), Ordering::Relaxed);
+        self.context.activity.directories.notify_one();
+    }
+
+    pub fn corrupt_segments(&self) -> BTreeMap<Offset, Gaps> {
+        self.integrity.lock().corrupt.clone()
+    }
+
+    /// Sets whether another replica has an intact log, so that this one may be fetched again.
+    pub(crate) fn set_replaceable(&self, is_replaceable: bool) {
+        self.integrity.lock().is_replaceable = is_replaceable;
+        self.context.activity.directories.notify_one();
+    }
+
+    /// The size that the ISR must have without this replica before it is given up. A consumer would skip a hole that
+    /// the log has inherited, so that is worse than an ISR that is too small for a while.
+    pub(crate) fn others_needed(&self) -> usize {
+        let has_hole = self.integrity.lock().corrupt.values().any(|gaps| *gaps == Gaps::Rejected);
+        if has_hole { 1 } else { self.min_in_sync() }
+    }
+
+    pub fn is_replaceable(&self) -> bool {
+        self.is_damaged() && self.integrity.lock().is_replaceable
+    }
+
+    /// The log's last epoch, for an election in `current`. No leader has written that epoch or a later one yet, but a
+    /// flipped bit in the last batch can give it to the log, which would then win against longer ones.
+    pub fn plausible_epoch(&self, last: LeaderEpoch, current: LeaderEpoch) -> Result<LeaderEpoch, StorageError> {
+        // Mirrored batches keep the epochs of their source.
+        if last < current || self.is_mirrored() {
+            return Ok(last);
+        }
+        Ok(self.log.epoch_starts()?.iter().map(|start| start.epoch).rfind(|epoch| *epoch < current).unwrap_or(last))
+    }
+
+    pub(crate) fn set_awaited(&self, awaited: Vec<Awaited>) {
+        if !awaited.is_empty() {
+            self.note_alert();
+        }
+        self.integrity.lock().awaited = awaited;
+    }
+
+    /// Makes the health checks examine the partitions of this broker.
+    pub(super) fn note_alert(&self) {
+        self.context.activity.has_had_alerts.store(true, Ordering::Relaxed);
+    }
+
+    pub fn awaited(&self) -> Vec<Awaited> {
+        self.integrity.lock().awaited.clone()
+    }
+}

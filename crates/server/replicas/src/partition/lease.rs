@@ -1,0 +1,85 @@
+//! The leader's lease: a leader that may have been replaced takes no write that it would acknowledge on its own.
+//!
+//! The lease holds while the broker hears from the active controller. Without a controller it holds for each partition
+//! whose possible successors all still fetch it from here, because a replica that leads does not fetch.
+//!
+//! This lease only sends producers away. The much shorter one in `ack_lease.rs` limits the loss of records.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use observe::Seldom;
+use replication::{Follower, Leader};
+
+use super::Partition;
+use super::ack_lease::AckLease;
+
+/// Until when the active controller vouches for this broker's leaderships, in milliseconds of the monotonic clock.
+#[derive(Debug)]
+pub struct Lease {
+    by_heartbeat: AtomicU64,
+    by_probe: AtomicU64,
+    pub acks: AckLease,
+}
+
+impl Default for Lease {
+    fn default() -> Lease {
+        Lease::new(Duration::MAX)
+    }
+}
+
+impl Lease {
+    /// A lease without a limit until its first renewal.
+    pub fn new(follower_timeout: Duration) -> Lease {
+        let acks = AckLease::new(follower_timeout);
+        Lease { by_heartbeat: AtomicU64::new(u64::MAX), by_probe: AtomicU64::new(u64::MAX), acks }
+    }
+
+    /// The broker's session lasts at least until this moment.
+    pub fn renew_by_heartbeat(&self, until: Duration) {
+        self.by_heartbeat.store(millis(until), Ordering::Relaxed);
+    }
+
+    /// The failure detector's earlier limit; `Duration::MAX` if it has none.
+    pub fn renew_by_probe(&self, until: Duration) {
+        self.by_probe.store(millis(until), Ordering::Relaxed);
+    }
+
+    fn holds(&self, now: Duration) -> bool {
+        millis(now) < self.by_heartbeat.load(Ordering::Relaxed).min(self.by_probe.load(Ordering::Relaxed))
+    }
+}
+
+pub(super) fn millis(moment: Duration) -> u64 {
+    u64::try_from(moment.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Partition {
+    /// The replicas that the controller could elect instead of this one.
+    pub(super) fn successors<'l>(&self, leader: &'l Leader) -> impl Iterator<Item = &'l Follower> + use<'l> {
+        let any_can_lead = self.can_elect_outside_isr();
+        leader.followers().iter().filter(move |it| any_can_lead || leader.awaits(it.node))
+    }
+
+    /// May the leader take a producer's write? One that a follower must confirm needs no lease.
+    pub(super) fn has_lease(&self, leader: &Leader, needs_isr: bool) -> bool {
+        if leader.followers().is_empty() || needs_isr && leader.in_sync().len() > 1 {
+            return true;
+        }
+        let now = self.context.clock.monotonic();
+        if self.context.activity.lease.holds(now) || types::canary::planted("lease-never-expires") {
+            return true;
+        }
+        let mut successors = self.successors(leader);
+        let Some(absent) = successors.find(|it| !self.replica_fetches.is_fetched_by(it.node, now)) else { return true };
+        static LINE: Seldom = Seldom::new();
+        LINE.say(now, |left_out| {
+            tracing::warn!(
+                partition = %self, follower = absent.node, left_out,
+                "rejecting writes: this broker hears neither from the controller nor from a follower that may lead by \
+                 now; check the network and the other nodes"
+            );
+        });
+        false
+    }
+}

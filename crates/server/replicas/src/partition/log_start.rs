@@ -1,0 +1,172 @@
+//! Keeps the log start offsets of a partition's replicas equal.
+//!
+//! Only the leader deletes. A follower stores the leader's log start offset before it confirms it, so deleted records
+//! do not return after a crash. A follower can still start later than its leader, and then asks it (`scrub/log_start.rs`):
+//!
+//! | The records in between | Result |
+//! |---|---|
+//! | were deleted by an earlier leader, or have expired by this leader's clock | The leader deletes them too. |
+//! | should exist | The follower has lost them. It leaves the ISR and fetches the log again. |
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use storage::{Deletion, LogDirectory, StorageError};
+use types::{ErrorCode, NO_EPOCH, Offset};
+use wire::UnknownTags;
+
+use super::Partition;
+
+/// In the first Fetch request of a session, this empty field says that the follower keeps to these rules. In a partition
+/// of a response, it has the leader's last deletion. In a query and its report, it has a log start offset and a deletion.
+pub const LOG_START_TAG: u32 = 10046;
+
+/// A log start offset, and the deletion that explains it if there is one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogStart {
+    pub offset: Offset,
+    pub deletion: Option<Deletion>,
+}
+
+impl LogStart {
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = self.offset.to_be_bytes().to_vec();
+        if let Some(Deletion { offset, epoch }) = self.deletion {
+            bytes.extend(offset.to_be_bytes());
+            bytes.extend(epoch.to_be_bytes());
+        }
+        bytes.into()
+    }
+
+    pub fn decode(tags: &UnknownTags) -> Option<LogStart> {
+        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == LOG_START_TAG)?;
+        let (offset, rest) = bytes.split_first_chunk()?;
+        let deletion = rest.split_first_chunk().and_then(|(offset, epoch)| {
+            Some(Deletion { offset: Offset::from_be_bytes(*offset), epoch: i32::from_be_bytes(*epoch.first_chunk()?) })
+        });
+        Some(LogStart { offset: Offset::from_be_bytes(*offset), deletion })
+    }
+}
+
+/// How far a follower has dealt with a log start offset above its leader's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LaterStart {
+    /// The leader has not been asked yet.
+    Noticed,
+    /// The leader does not compare log start offsets.
+    Tolerated,
+    /// The leader keeps the records.
+    Confirmed,
+    /// The leader's log is intact, so this one can be replaced.
+    Replaceable,
+}
+
+#[derive(Debug)]
+pub(super) struct FollowedStart {
+    /// The log start offset before the moves that are not stored yet; `Offset::MAX` if there are none.
+    stored: AtomicI64,
+    later: Mutex<Option<LaterStart>>,
+}
+
+impl Default for FollowedStart {
+    fn default() -> FollowedStart {
+        FollowedStart { stored: Offset::MAX.into(), later: None.into() }
+    }
+}
+
+impl Partition {
+    pub fn explained_log_start(&self) -> LogStart {
+        let deletion = self.log.deletion();
+        LogStart { offset: self.log_start(), deletion }
+    }
+
+    /// Applies the log start of a fetch response. The caller holds the write gate.
+    pub(super) fn follow_log_start(&self, leader: LogStart) -> Result<(), StorageError> {
+        let own = self.log_start();
+        if (0..own).contains(&leader.offset) {
+            let mut later = self.followed_start.later.lock();
+            if later.is_none() {
+                *later = Some(LaterStart::Noticed);
+                self.context.activity.later_starts.notify_one();
+            }
+        } else if leader.offset > own {
+            self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
+            self.log.advance_log_start(leader.offset.min(self.high_watermark()))?;
+        }
+        if leader.deletion.is_some_and(|deletion| self.log.note_deletion(deletion)) {
+            self.followed_start.stored.fetch_min(own, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// The log start offset that a fetch may confirm.
+    pub(super) fn stored_log_start(&self) -> Offset {
+        self.log_start().min(self.followed_start.stored.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn has_unstored_log_start(&self) -> bool {
+        self.followed_start.stored.load(Ordering::Relaxed) != Offset::MAX
+    }
+
+    /// Follows [`LogDirectory::store_log_starts`].
+    pub(crate) fn note_stored_log_start(&self) {
+        self.followed_start.stored.store(Offset::MAX, Ordering::Relaxed);
+    }
+
+    pub fn later_start(&self) -> Option<LaterStart> {
+        *self.followed_start.later.lock()
+    }
+
+    /// Takes the next step, unless the role has changed since this leader epoch.
+    pub(crate) fn set_later_start(&self, epoch: types::LeaderEpoch, next: Option<LaterStart>) {
+        let mut later = self.followed_start.later.lock();
+        if later.is_some() && self.leader_epoch() == epoch {
+            *later = next;
+            self.note_alert();
+            self.context.activity.directories.notify_one();
+        }
+    }
+
+    /// Another leader has another log start offset, and reports it in its first response.
+    pub(super) fn forget_later_start(&self) {
+        if self.followed_start.later.lock().take() == Some(LaterStart::Replaceable) {
+            self.context.activity.directories.notify_one();
+        }
+    }
+
+    /// Must this log be fetched again, because it starts later than its leader's?
+    pub fn lacks_first_records(&self) -> bool {
+        self.later_start() == Some(LaterStart::Replaceable)
+    }
+
+    /// Moves a leader's log start offset towards a follower's, as far as the records are deleted or have expired.
+    pub fn adopt_log_start(&self, directory: &LogDirectory, follower: LogStart) -> Result<(), ErrorCode> {
+        self.check_leader(NO_EPOCH)?;
+        let before = self.log_start();
+        let adopted = self.delete_like(follower);
+        if self.log_start() > before {
+            tracing::info!(target: "replication", partition = %self, from = before, to = self.log_start(),
+                "moved the log start offset past records that an earlier leader deleted or that have expired");
+            self.announce_log_start();
+            self.context.activity.uploads.log_start_moved.notify_one();
+            directory.store_log_starts(std::slice::from_ref(&self.log)).map_err(|error| error.code())?;
+        }
+        adopted.map_err(|error| error.code())
+    }
+
+    /// The high watermark is no limit here: it may wait for this follower, and only committed records are ever deleted.
+    fn delete_like(&self, follower: LogStart) -> Result<(), StorageError> {
+        let is_ahead = |offset: Offset| (self.log_start() + 1..=self.log_end()).contains(&offset);
+        if let Some(deletion) = follower.deletion.filter(|it| is_ahead(it.offset))
+            && self.epoch_before(deletion.offset)? <= deletion.epoch
+        {
+            self.log.advance_log_start(deletion.offset)?;
+            self.log.note_deletion(deletion);
+        }
+        if is_ahead(follower.offset) && self.log.has_expired_before(follower.offset, self.context.clock.now_ms())? {
+            self.log.advance_log_start(follower.offset)?;
+        }
+        Ok(())
+    }
+}

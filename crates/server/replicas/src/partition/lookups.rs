@@ -1,0 +1,133 @@
+//! Questions about a partition that move no record data.
+
+use batch::BatchError;
+use storage::{ActiveProducer, OffsetAndTimestamp, StorageError};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, TimestampMs};
+
+use super::{Isolation, Partition};
+use crate::memory::Work;
+
+/// Offset, timestamp and leader epoch of a record.
+pub type Found = (Offset, TimestampMs, LeaderEpoch);
+
+impl Partition {
+    pub fn log_start(&self) -> Offset {
+        self.log.log_start_offset()
+    }
+
+    pub fn log_end(&self) -> Offset {
+        self.log.log_end_offset()
+    }
+
+    pub fn high_watermark(&self) -> Offset {
+        self.log.high_watermark()
+    }
+
+    /// Where what a reader may see ends.
+    pub fn readable_end(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::Uncommitted => self.log.high_watermark(),
+            Isolation::Committed => self.log.last_stable_offset(),
+        }
+    }
+
+    /// A new leader does not know what is committed before a record of its own epoch is (KIP-207).
+    pub fn knows_high_watermark(&self) -> bool {
+        self.as_leader(|leader| leader.knows_high_watermark()).unwrap_or(false)
+    }
+
+    /// The first record that is not older.
+    pub(crate) fn offset_for_timestamp(&self, timestamp: TimestampMs, work: &Work) -> Result<Option<Found>, ErrorCode> {
+        search(work, |max_unpacked_bytes| self.log.offset_for_timestamp(timestamp, max_unpacked_bytes))
+    }
+
+    /// The record with the greatest timestamp.
+    pub(crate) fn newest_timestamp(&self, work: &Work) -> Result<Option<Found>, ErrorCode> {
+        search(work, |max_unpacked_bytes| self.log.offset_of_max_timestamp(max_unpacked_bytes))
+    }
+
+    /// The log start offset and the leader epoch there; −1 if the log does not know it. As in Kafka, the current epoch
+    /// counts from its start, even before it has a record.
+    pub fn earliest(&self) -> (Offset, LeaderEpoch) {
+        self.with_epoch(self.log_start())
+    }
+
+    /// The same for any offset.
+    pub fn with_epoch(&self, offset: Offset) -> (Offset, LeaderEpoch) {
+        let current = self.as_leader(|leader| (leader.epoch(), leader.start()));
+        let current =
+            current.filter(|&(epoch, start)| self.start_of_own_records(epoch, start) <= offset).map(|it| it.0);
+        (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
+    }
+
+    /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends with the log.
+    ///
+    /// The log knows only the epochs that have records, so the leader's own epoch and its start are added here.
+    pub fn epoch_end(&self, epoch: LeaderEpoch) -> Result<(LeaderEpoch, Offset), ErrorCode> {
+        let led = self.as_leader(|leader| (leader.epoch(), leader.start()));
+        let (current, start) = led.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if epoch == current {
+            return Ok((epoch, self.log.log_end_offset()));
+        }
+        if !(0..current).contains(&epoch) {
+            return Ok((NO_EPOCH, NO_OFFSET));
+        }
+        let start = self.start_of_own_records(current, start);
+        // Read first: an append can add the current epoch to the log at any time.
+        let latest = self.log.latest_epoch().filter(|latest| *latest < epoch);
+        let end = self.log.epoch_end_offset(epoch).map_err(|error| error.code())?;
+        let log_start = self.log_start();
+        Ok(match end.epoch {
+            NO_EPOCH if types::canary::planted("empty-epoch-unknown") => (NO_EPOCH, NO_OFFSET),
+            // No record of an earlier epoch is left.
+            _ if start <= log_start => (epoch, log_start),
+            NO_EPOCH => (latest.unwrap_or(epoch), start),
+            found => (found, end.end_offset.min(start)),
+        })
+    }
+
+    /// Moves the log start ahead; says where it is now. −1 means everything that is committed.
+    pub fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
+        self.check_leader(NO_EPOCH)?;
+        if !self.rules.load().deletes || self.check_not_mirrored(false).is_err() {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        let committed = self.log.high_watermark();
+        let before = if before == NO_OFFSET { committed } else { before };
+        if before < 0 || before > committed {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        self.log.delete_records_before(before).map_err(|error| error.code())?;
+        self.replica_fetches.mark();
+        self.context.activity.uploads.log_start_moved.notify_one();
+        Ok(self.log.log_start_offset())
+    }
+
+    /// The producers that the log remembers.
+    pub fn producers(&self) -> Vec<ActiveProducer> {
+        self.log.active_producers().unwrap_or_default()
+    }
+
+    /// Is a transaction open whose producer has written nothing since then? Costs nothing where none is open.
+    pub fn has_transaction_before(&self, timestamp: TimestampMs) -> bool {
+        let is_open = self.log.last_stable_offset() < self.log.high_watermark();
+        is_open && self.producers().iter().any(|it| it.transaction_start.is_some() && it.last_timestamp < timestamp)
+    }
+
+    /// Bytes of its segments.
+    pub fn size_on_disk(&self) -> u64 {
+        self.log.size()
+    }
+}
+
+/// Looks into a batch, and again in turn with other large work where it unpacks to much. What is in a log is read however large it is.
+fn search(
+    work: &Work,
+    within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,
+) -> Result<Option<Found>, ErrorCode> {
+    let found = match tasks::block_in_place(|| within(work.usual().unpacked())) {
+        Err(StorageError::Batch(BatchError::UnpacksTooLarge { .. })) => work.in_turn(|| within(u64::MAX)),
+        found => found,
+    };
+    Ok(found.map_err(|error| error.code())?.map(|found| (found.offset, found.timestamp, found.leader_epoch)))
+}

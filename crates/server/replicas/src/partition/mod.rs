@@ -1,0 +1,195 @@
+//! A partition as this node has it: its log, its role, and those who wait for it.
+//!
+//! ```text
+//!  produce ─▶ validate ─▶ leader? enough in sync? ─▶ log ─▶ high watermark ─▶ wake waiters
+//!  fetch   ─▶ leader? epoch? diverged? ─▶ log up to the high watermark (or the last stable offset)
+//! ```
+
+mod ack_lease;
+mod acknowledge;
+mod activity;
+mod commit_waiters;
+mod compacted_copy;
+mod diskless;
+mod durability;
+mod errors;
+mod follow;
+pub mod gaps;
+mod integrity;
+mod lease;
+mod log_start;
+mod lookups;
+mod mirror;
+mod placement;
+mod produce;
+mod read;
+mod rebuild;
+mod registry;
+mod replica_fetches;
+mod role;
+mod sync_turns;
+mod tiered;
+mod truncation;
+mod waiters;
+
+pub use acknowledge::Unacknowledged;
+pub(crate) use activity::Activity;
+pub use compacted_copy::PURGED_OFFSET_TAG;
+pub use diskless::{REFERRAL_TAG, Run, Uploads};
+pub use durability::Durability;
+pub use errors::{AppendError, ReadError};
+pub(crate) use integrity::Awaited;
+pub use lease::Lease;
+pub use log_start::{LOG_START_TAG, LaterStart, LogStart};
+pub use lookups::Found;
+pub use mirror::SourceBatches;
+pub use produce::{ProduceFrom, QueuedBatch, TopicRules};
+pub use read::{Isolation, Read, ReadRequest};
+pub use registry::{Partitions, Topic};
+pub use replica_fetches::{ChangedSlots, Subscription};
+pub use role::{Replicas, Term};
+pub use sync_turns::SyncTurns;
+pub use tiered::{REMOTE_POSITION, RemoteRead, RemoteReads, TierRules, is_remote, remote_bytes};
+pub use waiters::{Precedence, Waiter, Waiters, Watch};
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use runtime::Clock;
+use storage::Log;
+use tokio::sync::mpsc::UnboundedSender;
+use types::{NO_EPOCH, NO_NODE};
+
+use role::Role;
+
+/// What all partitions of a broker share.
+#[derive(Debug)]
+pub struct PartitionContext {
+    pub clock: Clock,
+    pub durability: Durability,
+    pub sync_turns: SyncTurns<Arc<Partition>>,
+    /// Takes a partition each time that it has a new pending ISR change, of which it has one at a time.
+    pub isr_changes: UnboundedSender<Arc<Partition>>,
+    pub activity: Arc<Activity>,
+}
+
+/// One replica on this node.
+pub struct Partition {
+    name: types::TopicPartition,
+    topic_id: types::Uuid,
+    log: Arc<Log>,
+    /// The index of its directory among `log.dirs`.
+    directory: AtomicUsize,
+    context: Arc<PartitionContext>,
+    rules: ArcSwap<TopicRules>,
+    /// Held for each write and each change of role; taken before `role`.
+    write_gate: Mutex<()>,
+    role: Mutex<Role>,
+    placement: placement::Placement,
+    diskless: diskless::Diskless,
+    mirroring: mirror::Mirroring,
+    replica_fetches: replica_fetches::Subscribers,
+    waiters: Waiters,
+    commits: commit_waiters::CommitWaiters,
+    /// The end of the records that this process has acknowledged with `acks=1`.
+    acks_1_end: AtomicI64,
+    syncing: durability::Syncing,
+    sync_failed: AtomicBool,
+    damaged: AtomicBool,
+    integrity: Mutex<integrity::Integrity>,
+    truncations: truncation::Truncations,
+    followed_start: log_start::FollowedStart,
+    tier: std::sync::OnceLock<Box<tiered::Tier>>,
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.name, f)
+    }
+}
+
+impl fmt::Debug for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Partition({})", self.name)
+    }
+}
+
+impl Partition {
+    pub fn new(
+        topic_id: types::Uuid,
+        log: Arc<Log>,
+        directory: usize,
+        rules: Arc<TopicRules>,
+        context: Arc<PartitionContext>,
+    ) -> Partition {
+        log.set_follows_leader(true);
+        Partition {
+            name: log.partition().clone(),
+            truncations: truncation::Truncations::new(log.log_end_offset()),
+            followed_start: log_start::FollowedStart::default(),
+            topic_id,
+            log,
+            directory: AtomicUsize::new(directory),
+            context,
+            rules: ArcSwap::new(rules),
+            write_gate: Mutex::default(),
+            role: Mutex::new(Role::Follower { leader: NO_NODE, epoch: NO_EPOCH, last_term: None }),
+            placement: placement::Placement::default(),
+            diskless: diskless::Diskless::default(),
+            mirroring: mirror::Mirroring::default(),
+            replica_fetches: replica_fetches::Subscribers::default(),
+            waiters: Waiters::default(),
+            commits: commit_waiters::CommitWaiters::default(),
+            acks_1_end: AtomicI64::new(0),
+            syncing: durability::Syncing::default(),
+            sync_failed: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
+            integrity: Mutex::default(),
+            tier: Default::default(),
+        }
+    }
+
+    /// The topic's configuration has changed.
+    pub fn set_rules(self: &Arc<Partition>, rules: Arc<TopicRules>) {
+        self.change_leader(|leader| leader.set_min_in_sync(rules.min_in_sync));
+        self.rules.store(rules);
+    }
+
+    /// `min.insync.replicas`.
+    pub fn min_in_sync(&self) -> usize {
+        self.rules.load().min_in_sync
+    }
+
+    pub fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    pub fn topic_name(&self) -> &str {
+        &self.name.topic
+    }
+
+    pub fn number(&self) -> i32 {
+        self.name.partition
+    }
+
+    /// The index of its directory among `log.dirs`.
+    pub fn directory(&self) -> usize {
+        self.directory.load(Ordering::Acquire)
+    }
+
+    /// The log is in another directory from now on.
+    pub(crate) fn set_directory(&self, index: usize) {
+        self.directory.store(index, Ordering::Release);
+    }
+
+    pub fn topic_id(&self) -> types::Uuid {
+        self.topic_id
+    }
+
+    pub fn waiters(&self) -> &Waiters {
+        &self.waiters
+    }
+}

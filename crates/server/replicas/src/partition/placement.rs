@@ -1,0 +1,92 @@
+//! What the metadata says about this replica apart from its role: ISR membership, reassignment and throttles. Fetches
+//! read these flags instead of looking the partition up in the image.
+
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+
+use metadata::image::Partition as Registration;
+use types::{LeaderEpoch, NodeId};
+
+use super::Partition;
+
+/// The flags of one replica.
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    is_in_isr: AtomicBool,
+    has_adding_replicas: AtomicBool,
+    has_eligible_replicas: AtomicBool,
+    allows_unclean_election: AtomicBool,
+    is_throttled_as_leader: AtomicBool,
+    is_throttled_as_follower: AtomicBool,
+    awaits_first_fetch: AtomicBool,
+    clean_since: AtomicI32,
+}
+
+impl Partition {
+    /// Applies the partition's registration on this broker; `None` if the replica is being removed.
+    pub fn set_placement(&self, node: NodeId, registration: Option<&Registration>) {
+        let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
+        has_eligible_replicas
+            .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
+        self.placement.clean_since.store(registration.map_or(LeaderEpoch::MAX, |it| it.clean_since), Ordering::Relaxed);
+        is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
+        has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
+    }
+
+    /// Applies `leader.replication.throttled.replicas` and `follower.replication.throttled.replicas`.
+    pub fn set_throttled(&self, as_leader: bool, as_follower: bool) {
+        self.placement.is_throttled_as_leader.store(as_leader, Ordering::Relaxed);
+        self.placement.is_throttled_as_follower.store(as_follower, Ordering::Relaxed);
+    }
+
+    /// Is this replica in the ISR, by the last published metadata?
+    pub fn is_in_isr(&self) -> bool {
+        self.placement.is_in_isr.load(Ordering::Relaxed)
+    }
+
+    /// Every leader after this leader epoch had all committed records.
+    pub(super) fn clean_since(&self) -> LeaderEpoch {
+        self.placement.clean_since.load(Ordering::Relaxed)
+    }
+
+    /// Is a reassignment adding replicas to the partition?
+    pub fn has_adding_replicas(&self) -> bool {
+        self.placement.has_adding_replicas.load(Ordering::Relaxed)
+    }
+
+    /// Applies `unclean.leader.election.enable`.
+    pub fn set_allows_unclean_election(&self, allows: bool) {
+        self.placement.allows_unclean_election.store(allows, Ordering::Relaxed);
+    }
+
+    /// Can the controller elect a replica outside the ISR, uncleanly or as an eligible leader replica (KIP-966)?
+    pub(super) fn can_elect_outside_isr(&self) -> bool {
+        self.placement.allows_unclean_election.load(Ordering::Relaxed)
+            || self.placement.has_eligible_replicas.load(Ordering::Relaxed)
+    }
+
+    pub fn is_throttled_as_leader(&self) -> bool {
+        self.placement.is_throttled_as_leader.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_throttled_as_follower(&self) -> bool {
+        self.placement.is_throttled_as_follower.load(Ordering::Relaxed)
+    }
+
+    /// This empty log replaces one of the same process. The leader may still count the old log's end, so the replica
+    /// stays offline for the controller until the leader has responded to a fetch.
+    pub fn await_first_fetch(&self) {
+        self.placement.awaits_first_fetch.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn awaits_first_fetch(&self) -> bool {
+        self.placement.awaits_first_fetch.load(Ordering::SeqCst)
+    }
+
+    /// The leader has responded to a fetch of this log.
+    pub(super) fn note_fetched(&self) {
+        if self.awaits_first_fetch() {
+            self.placement.awaits_first_fetch.store(false, Ordering::SeqCst);
+            self.context.activity.directories.notify_one();
+        }
+    }
+}

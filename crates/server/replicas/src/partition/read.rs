@@ -1,0 +1,193 @@
+//! Reading: whole batches, as a slice of a file.
+
+use std::sync::atomic::Ordering;
+
+use runtime::FileSlice;
+use storage::{ReadResult, StorageError, Verified};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
+
+use super::{Partition, ReadError};
+
+/// What a reader wants to see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Everything that is committed to the replicas.
+    Uncommitted,
+    /// Only what belongs to no open transaction, and the list of the aborted ones.
+    Committed,
+}
+
+/// A reader's question.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    pub offset: Offset,
+    pub max_bytes: u32,
+    /// One batch is given even if it is larger than `max_bytes`.
+    pub at_least_one: bool,
+    pub isolation: Isolation,
+    pub current_leader_epoch: LeaderEpoch,
+    pub last_fetched_epoch: LeaderEpoch,
+    /// A follower may serve the read, up to its own high watermark (KIP-392).
+    pub allows_follower: bool,
+    /// Only the size matters, so the batch headers are not checked. The slice must not be sent.
+    pub is_estimate: bool,
+}
+
+/// What was read.
+#[derive(Debug)]
+pub struct Read {
+    pub slice: Option<FileSlice>,
+    /// The slice ends with its segment or with the reader's limit, and more follows: waiting would not make it longer.
+    pub is_cut: bool,
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    pub log_start_offset: Offset,
+    /// Producer id and first offset of the aborted transactions in the slice, for readers of what is committed.
+    pub aborted: Option<Vec<(i64, Offset)>>,
+    /// The follower from which the consumer should read instead.
+    pub preferred_replica: Option<NodeId>,
+}
+
+impl Partition {
+    /// Reads from an offset up to what the reader may see.
+    pub fn read(&self, request: &ReadRequest) -> Result<Read, ReadError> {
+        match self.check_readable(request.current_leader_epoch)? {
+            true => self.check_divergence(request.offset, request.last_fetched_epoch)?,
+            false if request.allows_follower => {}
+            false => return Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
+        let isolation = match request.isolation {
+            Isolation::Uncommitted => storage::Isolation::HighWatermark,
+            Isolation::Committed => storage::Isolation::LastStable,
+        };
+        let read = if self.log.is_tiered() {
+            self.read_tiered(request, isolation)?
+        } else {
+            self.read_local(request.offset, request, isolation).inspect_err(|error| self.note_damage(error))?
+        };
+        let committed = request.isolation == Isolation::Committed;
+        let end = if committed { read.last_stable_offset } else { read.high_watermark };
+        Ok(Read {
+            is_cut: read.slice.is_some() && read.next_offset < end,
+            slice: read.slice,
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            aborted: committed.then_some(read.aborted),
+            preferred_replica: None,
+        })
+    }
+
+    /// Reads up to the log end for a follower whose position [`Partition::follower_fetched`] has checked.
+    pub fn read_for_follower(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+        max_bytes: u32,
+        at_least_one: bool,
+    ) -> Result<Read, ReadError> {
+        let read = self.read_log(offset, max_bytes, at_least_one, storage::Isolation::LogEnd);
+        // Checked after the read, so that the offsets are those of this epoch.
+        self.check_leader(epoch)?;
+        if read.is_err() && (self.log_start()..self.local_start()).contains(&offset) {
+            return Err(ErrorCode::OffsetMovedToTieredStorage.into());
+        }
+        let read = read.inspect_err(|error| self.note_damage(error))?;
+        Ok(Read {
+            is_cut: read.slice.is_some() && read.next_offset < read.log_end_offset,
+            slice: read.slice,
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            aborted: None,
+            preferred_replica: None,
+        })
+    }
+
+    pub(super) fn read_local(
+        &self,
+        offset: Offset,
+        request: &ReadRequest,
+        isolation: storage::Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        match request.is_estimate {
+            true => self.log.measure(offset, request.max_bytes, request.at_least_one, isolation),
+            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation),
+        }
+    }
+
+    /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's
+    /// other tasks continue on another thread.
+    fn read_log(
+        &self,
+        offset: Offset,
+        max_bytes: u32,
+        at_least_one: bool,
+        isolation: storage::Isolation,
+    ) -> Result<ReadResult, StorageError> {
+        let read = || {
+            let read = self.log.read(offset, max_bytes, at_least_one, isolation);
+            if let Some(offset) = self.log.take_passed_gap() {
+                self.note_inherited_gap(offset);
+            }
+            read
+        };
+        if self.is_damaged() && isolation != storage::Isolation::LogEnd {
+            return tasks::block_in_place(|| self.intact_prefix(offset, read()?));
+        }
+        let is_old = offset < self.log.recovery_point().min(self.log.last_stable_offset());
+        if is_old && (at_least_one || max_bytes > 0) { tasks::block_in_place(read) } else { read() }
+    }
+
+    /// Ends a read of a corrupt segment before the first corrupt batch. Other reads check only the headers.
+    fn intact_prefix(&self, mut offset: Offset, mut read: ReadResult) -> Result<ReadResult, StorageError> {
+        let Some(slice) = &mut read.slice else { return Ok(read) };
+        let ends_after_offset = |base| self.log.segment_range(base).is_some_and(|segment| segment.end > offset);
+        let mut corrupt = self.corrupt_segments();
+        corrupt.retain(|&base, _| base < read.next_offset && ends_after_offset(base));
+        // A hole that other replicas have shown must not be skipped either.
+        let Some(gaps) = corrupt.into_values().max() else { return Ok(read) };
+        let reason = loop {
+            match self.log.read_verified(offset..read.next_offset, slice.length as usize, gaps)? {
+                Verified::Intact { records, next_offset } if records.is_empty() && next_offset < read.next_offset => {
+                    offset = next_offset;
+                }
+                Verified::Intact { records, next_offset } => {
+                    if records.is_empty() || !slice.read().is_ok_and(|bytes| bytes.starts_with(&records)) {
+                        break format!("the search for offset {offset} ends at a corrupt batch");
+                    }
+                    (slice.length, slice.bytes, read.next_offset) = (records.len() as u32, None, next_offset);
+                    return Ok(read);
+                }
+                Verified::Corrupt { reason, .. } => break reason,
+            }
+        };
+        let base = self.log.segment_range(offset).map_or(offset, |segment| segment.start);
+        let path = self.log.path().join(format!("{base:020}.log"));
+        Err(StorageError::Damaged { path, position: slice.position, reason })
+    }
+
+    /// Is a segment known to be corrupt?
+    pub fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Reads what this node wrote itself, whether it is committed or not.
+    pub fn read_own(&self, offset: Offset, max_bytes: u32) -> Result<Option<FileSlice>, ErrorCode> {
+        let read = self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd);
+        read.inspect_err(|error| self.note_damage(error)).map(|read| read.slice).map_err(|error| error.code())
+    }
+
+    /// A reader that says in which epoch its last record was written has another log, if that epoch ended earlier here.
+    pub(super) fn check_divergence(&self, offset: Offset, last_fetched_epoch: LeaderEpoch) -> Result<(), ReadError> {
+        if last_fetched_epoch == NO_EPOCH {
+            return Ok(());
+        }
+        match self.epoch_end(last_fetched_epoch)? {
+            (NO_EPOCH, _) => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
+            _ if offset < self.log_start() => Err(ReadError::Refused(ErrorCode::OffsetOutOfRange)),
+            (epoch, end_offset) if epoch == last_fetched_epoch && end_offset >= offset => Ok(()),
+            (epoch, end_offset) => Err(ReadError::Diverging { epoch, end_offset }),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The partitions of this node, by topic name and by topic id.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use machine::SharedMap;
+use parking_lot::Mutex;
+use types::{Str, Uuid};
+
+use super::{Activity, Partition};
+use crate::metrics::TopicCounts;
+
+/// A topic as this node has it: the partitions of which it holds a replica.
+#[derive(Debug)]
+pub struct Topic {
+    name: Arc<str>,
+    id: Uuid,
+    partitions: ArcSwap<Vec<Option<Arc<Partition>>>>,
+    counts: TopicCounts,
+}
+
+impl Topic {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn id(&self) -> Uuid {
+        self.id
+    }
+
+    pub fn partition(&self, number: i32) -> Option<Arc<Partition>> {
+        self.partitions.load().get(usize::try_from(number).ok()?)?.clone()
+    }
+
+    /// Is `flush.ms` or `flush.messages` set for it?
+    pub fn has_flush_rule(&self) -> bool {
+        let options = self.partitions.load().iter().flatten().next().map(|partition| partition.log().options());
+        options.is_some_and(|options| options.flush_ms.min(options.flush_messages) < i64::MAX)
+    }
+
+    pub fn partitions(&self) -> Vec<Arc<Partition>> {
+        self.partitions.load().iter().flatten().cloned().collect()
+    }
+
+    /// Removes replicas that were reassigned to other brokers.
+    pub fn remove(&self, removed: &[Arc<Partition>]) {
+        let mut all = Vec::clone(&self.partitions.load());
+        for partition in removed {
+            all.get_mut(partition.number() as usize).map(Option::take);
+        }
+        self.partitions.store(Arc::new(all));
+    }
+
+    /// What is written to it, read from it and refused.
+    pub fn counts(&self) -> &TopicCounts {
+        &self.counts
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Index {
+    by_name: SharedMap<Arc<str>, Arc<Topic>>,
+    by_id: SharedMap<Uuid, Arc<Topic>>,
+}
+
+/// All partitions of the node.
+#[derive(Debug, Default)]
+pub struct Partitions {
+    index: ArcSwap<Index>,
+    /// Held while the index is replaced. Requests read it without a lock.
+    changing: Mutex<()>,
+    /// What belongs to topics that are gone, or never were here.
+    elsewhere: TopicCounts,
+    activity: Arc<Activity>,
+}
+
+impl Partitions {
+    pub fn with_lease(lease: Arc<super::Lease>) -> Partitions {
+        Partitions { activity: Arc::new(Activity { lease, ..Activity::default() }), ..Partitions::default() }
+    }
+
+    /// What has happened in any partition.
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.activity
+    }
+
+    pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+        self.index.load().by_name.get(name).cloned()
+    }
+
+    pub fn topic_by_id(&self, id: Uuid) -> Option<Arc<Topic>> {
+        self.index.load().by_id.get(&id).cloned()
+    }
+
+    pub fn topics(&self) -> Vec<Arc<Topic>> {
+        self.index.load().by_id.values().cloned().collect()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Partition>> {
+        let mut all = Vec::new();
+        self.for_each(|partition| all.push(partition.clone()));
+        all
+    }
+
+    /// Visits the partitions of [`Partitions::all`] without collecting them.
+    pub fn for_each(&self, mut visit: impl FnMut(&Arc<Partition>)) {
+        for topic in self.index.load_full().by_id.values() {
+            topic.partitions.load().iter().flatten().for_each(&mut visit);
+        }
+    }
+
+    /// For what concerns a topic that is not here.
+    pub fn elsewhere(&self) -> &TopicCounts {
+        &self.elsewhere
+    }
+
+    /// What all topics have counted together, those that are gone included. It never falls.
+    pub fn counts_of_all(&self) -> TopicCounts {
+        let all = TopicCounts::default();
+        // A topic goes under the same lock: it counts here or elsewhere, and not in between.
+        let (_changing, index) = (self.changing.lock(), self.index.load());
+        all.add(&self.elsewhere);
+        index.by_id.values().for_each(|topic| all.add(&topic.counts));
+        all
+    }
+
+    /// Enters partitions of a topic, which is made when it is new.
+    pub fn enter(&self, name: &Str, id: Uuid, partitions: Vec<Arc<Partition>>) {
+        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
+        let topic = match index.by_id.get(&id) {
+            Some(topic) => topic.clone(),
+            None => {
+                let (partitions, counts) = (ArcSwap::default(), TopicCounts::default());
+                let topic = Arc::new(Topic { name: name.as_str().into(), id, partitions, counts });
+                index.by_name.insert(topic.name.clone(), topic.clone());
+                index.by_id.insert(id, topic.clone());
+                topic
+            }
+        };
+        let mut all = Vec::clone(&topic.partitions.load());
+        for partition in partitions {
+            let place = partition.number().max(0) as usize;
+            if all.len() <= place {
+                all.resize(place + 1, None);
+            }
+            all[place] = Some(partition);
+        }
+        topic.partitions.store(Arc::new(all));
+        self.index.store(Arc::new(index));
+    }
+
+    /// A topic is gone; its partitions, for whoever removes their files.
+    pub fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
+        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
+        let topic = index.by_id.remove(&id)?;
+        // A new topic may bear the name already.
+        if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {
+            index.by_name.remove(topic.name());
+        }
+        self.index.store(Arc::new(index));
+        self.elsewhere.add(&topic.counts);
+        Some(topic)
+    }
+}

@@ -1,0 +1,262 @@
+//! A replica's role, and the terms of its leadership.
+//!
+//! A change of role holds the write gate and flushes the queued appends. Every write checks the role under the same
+//! gate, so no batch of a deposed leader lands after the fetcher has started, and no fetched batch lands in a leader.
+
+use std::sync::Arc;
+
+use replication::{Leader, LeaderView};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, canary};
+
+use super::{Partition, Precedence};
+
+/// An unbroken period in which this broker leads a partition, named by its first leader epoch. The log is never
+/// truncated during a term, so an offset identifies a record only together with its term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Term(LeaderEpoch);
+
+#[derive(Debug)]
+pub(super) enum Role {
+    Leader(Term, Box<Leader>),
+    /// Another broker leads, or none does.
+    Follower {
+        leader: NodeId,
+        epoch: LeaderEpoch,
+        last_term: Option<EndedTerm>,
+    },
+}
+
+/// What was committed when a term ended. An acknowledgement that was due then is still given.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EndedTerm {
+    pub(super) term: Term,
+    pub(super) high_watermark: Offset,
+    pub(super) in_sync: usize,
+}
+
+/// The replica counts of a partition that this broker leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replicas {
+    pub all: usize,
+    pub in_sync: usize,
+    pub required: usize,
+}
+
+impl Role {
+    /// Fails unless this broker leads in the epoch that the caller knows; -1 accepts any epoch.
+    pub(super) fn leader_in(&mut self, known: LeaderEpoch) -> Result<&mut Leader, ErrorCode> {
+        let epoch = match self {
+            Role::Leader(_, leader) => leader.epoch(),
+            Role::Follower { epoch, .. } => *epoch,
+        };
+        match self {
+            _ if known != NO_EPOCH && known < epoch => Err(ErrorCode::FencedLeaderEpoch),
+            _ if known != NO_EPOCH && known > epoch => Err(ErrorCode::UnknownLeaderEpoch),
+            Role::Leader(_, leader) => Ok(leader),
+            Role::Follower { .. } => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+}
+
+impl Partition {
+    /// Applies a registration in which this broker leads. Returns the term if it is a new one.
+    pub fn become_leader(self: &Arc<Partition>, view: LeaderView) -> Option<Term> {
+        let now = self.context.clock.monotonic();
+        if self.check_leader(view.epoch).is_ok() {
+            self.change_leader(|leader| leader.update(view, now));
+            return None;
+        }
+        let gate = self.write_gate.lock();
+        self.log.write_queued();
+        self.finish_following();
+        self.forget_later_start();
+        self.log.set_follows_leader(false);
+        self.forget_epochs_above(view.epoch);
+        let mut role = self.role.lock();
+        let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
+        let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
+        let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
+        let released = self.begin_uploads(view.epoch, view.is_recovering).unwrap_or(end);
+        let epoch = view.epoch;
+        let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
+        *role = Role::Leader(term, Box::new(leader));
+        drop(role);
+        let has_grown = self.seal_if_missed(epoch);
+        drop(gate);
+        self.change_leader(|leader| Some(leader.high_watermark()));
+        if has_grown {
+            self.log_has_grown(&Precedence::default());
+        }
+        if self.is_diskless() {
+            self.resume_uploads();
+        }
+        self.isr_changed();
+        new_term
+    }
+
+    /// A log that was copied into a recreated topic has higher epochs than its leader, and would reject every append.
+    fn forget_epochs_above(&self, epoch: LeaderEpoch) {
+        let Some(latest) = self.log.latest_epoch().filter(|latest| *latest > epoch) else { return };
+        match self.log.begin_epoch(epoch) {
+            Ok(()) => {
+                tracing::warn!(partition = %self, epoch, latest, "the log has a higher leader epoch than the partition; keeping its records")
+            }
+            Err(error) => tracing::error!(partition = %self, %error, "cannot update the leader epochs"),
+        }
+    }
+
+    /// Applies a registration in which another broker leads, or none. Returns true if that ends a term.
+    pub fn become_follower(&self, leader: NodeId, epoch: LeaderEpoch) -> bool {
+        let gate = self.write_gate.lock();
+        if !canary::planted("queue-outlives-leadership") {
+            self.log.write_queued();
+        }
+        self.log.set_follows_leader(true);
+        if epoch != self.leader_epoch() {
+            self.forget_later_start();
+        }
+        let mut role = self.role.lock();
+        let (was_leader, last_term) = match &*role {
+            Role::Leader(term, led) => {
+                let ended =
+                    EndedTerm { term: *term, high_watermark: led.high_watermark(), in_sync: led.in_sync().len() };
+                (true, Some(ended).filter(|_| led.has_enough_in_sync()))
+            }
+            Role::Follower { last_term, .. } => (false, *last_term),
+        };
+        *role = Role::Follower { leader, epoch, last_term };
+        self.end_uploads();
+        drop((role, gate));
+        self.commits.wake_up_to(Offset::MAX);
+        self.waiters.wake();
+        self.replica_fetches.mark();
+        was_leader
+    }
+
+    /// Changes the leader's state, if this broker leads, and carries out what follows. `change` returns the high
+    /// watermark if it moved.
+    pub(crate) fn change_leader(self: &Arc<Partition>, change: impl FnOnce(&mut Leader) -> Option<Offset>) {
+        let mut role = self.role.lock();
+        let Role::Leader(_, leader) = &mut *role else { return };
+        let partition_epoch = leader.view().partition_epoch;
+        let committed = change(leader);
+        if let Some(offset) = committed {
+            self.log.advance_high_watermark(offset);
+        }
+        if leader.take_unsent() {
+            // The receiver ends with the broker.
+            let _ = self.context.isr_changes.send(self.clone());
+        }
+        let is_new_isr = leader.view().partition_epoch != partition_epoch;
+        if leader.needs_lag_check() {
+            self.context.activity.lag.raise();
+        }
+        // Under the lock, so that no fetch takes the partition for unchanged after a producer was acknowledged.
+        if committed.is_some() || is_new_isr {
+            self.waiters.wake();
+        }
+        drop(role);
+        if let Some(offset) = committed {
+            self.commits.wake_up_to(offset);
+            self.context.activity.high_watermarks.raise();
+            self.replica_fetches.mark_high_watermark();
+        }
+        if is_new_isr {
+            self.isr_changed();
+        }
+    }
+
+    fn isr_changed(self: &Arc<Partition>) {
+        self.replica_fetches.mark();
+        // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
+        // not know yet how many of its records were acknowledged, so this covers the whole log.
+        let is_last_copy = self.replicas().is_some_and(|it| it.all > 1 && it.in_sync == 1);
+        if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
+            self.begin_sync_up_to(self.log_end());
+        }
+    }
+
+    /// The leader's log has grown, so followers can fetch and the high watermark may move.
+    pub fn log_has_grown(&self, readers: &Precedence) {
+        self.log.record_end();
+        if !self.queue_upload() {
+            self.replicate(readers);
+        }
+    }
+
+    /// Offers the followers all records that do not wait for an upload.
+    pub(super) fn replicate(&self, readers: &Precedence) {
+        let has_moved = match &mut *self.role.lock() {
+            Role::Leader(_, leader) => {
+                leader.local_end(self.released_end(), || self.context.clock.monotonic());
+                let has_moved = self.log.advance_high_watermark(leader.high_watermark());
+                if has_moved {
+                    self.waiters.wake_first(readers);
+                    self.commits.wake_up_to(leader.high_watermark());
+                }
+                has_moved
+            }
+            Role::Follower { .. } => return,
+        };
+        self.replica_fetches.mark();
+        self.context.activity.lag.raise();
+        if has_moved {
+            self.context.activity.high_watermarks.raise();
+        }
+    }
+
+    /// Reads the leader's state, if this broker leads.
+    pub fn as_leader<T>(&self, read: impl FnOnce(&Leader) -> T) -> Option<T> {
+        match &*self.role.lock() {
+            Role::Leader(_, leader) => Some(read(leader)),
+            Role::Follower { .. } => None,
+        }
+    }
+
+    /// The current leader epoch, as long as this term lasts.
+    pub fn epoch_in(&self, term: Term) -> Option<LeaderEpoch> {
+        match &*self.role.lock() {
+            Role::Leader(current, leader) if *current == term => Some(leader.epoch()),
+            _ => None,
+        }
+    }
+
+    /// The leader and its epoch, as far as this broker knows.
+    pub fn current_leader(&self) -> (NodeId, LeaderEpoch) {
+        match &*self.role.lock() {
+            Role::Leader(_, leader) => (leader.view().node, leader.epoch()),
+            Role::Follower { leader, epoch, .. } => (*leader, *epoch),
+        }
+    }
+
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.current_leader().1
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.as_leader(|_| ()).is_some()
+    }
+
+    /// The replica counts; `None` if another broker leads.
+    pub fn replicas(&self) -> Option<Replicas> {
+        self.as_leader(|it| Replicas {
+            all: it.view().replicas.len(),
+            in_sync: it.in_sync().len(),
+            required: it.required_in_sync(),
+        })
+    }
+
+    /// Like [`Partition::check_leader`], but a follower in the ISR passes too. Returns whether this broker leads.
+    pub(super) fn check_readable(&self, known: LeaderEpoch) -> Result<bool, ErrorCode> {
+        match self.check_leader(known) {
+            Ok(()) => Ok(true),
+            Err(ErrorCode::NotLeaderOrFollower) if self.is_in_isr() => Ok(false),
+            Err(code) => Err(code),
+        }
+    }
+
+    /// Fails unless this broker leads in the epoch that the client knows; -1 accepts any epoch.
+    pub fn check_leader(&self, known: LeaderEpoch) -> Result<(), ErrorCode> {
+        self.role.lock().leader_in(known).map(|_| ())
+    }
+}

@@ -1,0 +1,159 @@
+//! A follower's truncations. Records that are or may be committed are copied first. All of this runs under the write
+//! gate.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+use storage::{LogDirectory, StorageError, Truncation};
+use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
+
+use super::Partition;
+
+/// What a replica knows for its truncations.
+#[derive(Debug)]
+pub(super) struct Truncations {
+    /// The end of the records of earlier processes. Their checkpointed high watermark can be stale.
+    loaded_end: AtomicI64,
+    /// The end of the fetched records. A follower learns one fetch later that they are committed.
+    pub(super) fetched_end: AtomicI64,
+    /// The directory whose checkpoint files must be lowered before the next append.
+    pending: Mutex<Option<Arc<LogDirectory>>>,
+    is_pending: AtomicBool,
+}
+
+impl Truncations {
+    pub(super) fn new(log_end: Offset) -> Truncations {
+        Truncations {
+            loaded_end: log_end.into(),
+            fetched_end: 0.into(),
+            pending: None.into(),
+            is_pending: false.into(),
+        }
+    }
+}
+
+impl Partition {
+    pub(super) fn truncate(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
+        let from = self.log_end();
+        if let Some(reason) = self.reason_to_keep(offset).filter(|_| (0..from).contains(&offset)) {
+            self.keep_copy(directory, offset, reason)?;
+            // Compaction may have removed older values in favour of the records that are truncated now.
+            if self.log.options().compact
+                && !self.is_in_isr()
+                && offset > self.log_start()
+                && directory.cleaned_to()?.get(&self.name).is_some_and(|cleaned| *cleaned > offset)
+            {
+                self.keep_copy(directory, self.log_start(), Truncation::Refetched)?;
+                return self.restart_log(directory, self.log_start());
+            }
+        }
+        let result = self.log.truncate_to(offset);
+        self.report_lost_acks(from);
+        if self.log_end() < from {
+            self.note_truncation(directory);
+            tracing::info!(target: "replication", partition = %self, from, to = self.log_end(), "truncated records that the leader does not have");
+        }
+        result.map(drop)
+    }
+
+    /// A leader knows which of its own appends it has committed. A replica that is still in the ISR follows a leader
+    /// from the ISR, which has all committed records. So has any leader after clean elections only.
+    fn reason_to_keep(&self, offset: Offset) -> Option<Truncation> {
+        let is_below = |end: &AtomicI64| offset < end.load(Ordering::Relaxed);
+        if offset < self.high_watermark() {
+            return Some(Truncation::Committed);
+        }
+        let is_unknown =
+            is_below(&self.truncations.loaded_end) || (is_below(&self.truncations.fetched_end) && !self.is_in_isr());
+        if !is_unknown || canary::planted("truncation-trusts-high-watermark") {
+            return None;
+        }
+        let is_clean = self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|it| it >= self.clean_since()));
+        // Mirrored batches have the source's epochs, and the leader copies them again.
+        (!is_clean && !self.is_mirroring()).then_some(Truncation::AfterOutage)
+    }
+
+    pub(super) fn keep_copy(
+        &self,
+        directory: &LogDirectory,
+        offset: Offset,
+        reason: Truncation,
+    ) -> Result<(), StorageError> {
+        let (log_end, high_watermark) = (self.log_end(), self.high_watermark());
+        if self.log_start() == log_end || canary::planted("truncation-keeps-no-copy") {
+            return Ok(());
+        }
+        let (copy, omitted_bytes) = directory.keep_copy(&self.log, offset.max(self.log_start()), reason)?;
+        let what = match reason {
+            Truncation::Committed => "truncating committed records that the leader does not have",
+            Truncation::Unconfirmed | Truncation::AfterOutage => {
+                "truncating records that the leader does not have and that may have been committed"
+            }
+            Truncation::Refetched => {
+                "fetching the log again, because compaction has made it inconsistent with the leader's"
+            }
+        };
+        tracing::error!(
+            target: "replication", partition = %self, offset, log_end, high_watermark, copy = %copy.display(), omitted_bytes,
+            "{what}; read the copy with `vltava log dump`, then delete it"
+        );
+        Ok(())
+    }
+
+    pub(super) fn restart_log(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
+        let result = self.log.truncate_fully_and_start_at(offset);
+        self.note_truncation(directory);
+        result
+    }
+
+    pub(super) fn note_truncation(&self, directory: &Arc<LogDirectory>) {
+        let Truncations { loaded_end, fetched_end, pending, is_pending } = &self.truncations;
+        loaded_end.fetch_min(self.log_end(), Ordering::Relaxed);
+        fetched_end.fetch_min(self.log_end(), Ordering::Relaxed);
+        directory.note_truncation(&self.log);
+        *pending.lock() = Some(directory.clone());
+        is_pending.store(true, Ordering::Relaxed);
+        self.context.activity.high_watermarks.raise();
+        self.waiters.wake();
+    }
+
+    pub(crate) fn has_pending_truncation(&self) -> bool {
+        self.truncations.is_pending.load(Ordering::Relaxed)
+    }
+
+    /// Follows the truncations of a whole fetch response. After a failure, the next append tries again.
+    pub(crate) fn finish_truncation(&self) {
+        let _gate = self.write_gate.lock();
+        let _ = self.checkpoint_truncation();
+    }
+
+    /// Precedes the first append after a truncation. The first partition of a directory does the work for all.
+    pub(super) fn checkpoint_truncation(&self) -> Result<(), StorageError> {
+        if self.has_pending_truncation() {
+            let pending = self.truncations.pending.lock().clone();
+            tasks::block_in_place(|| pending.map_or(Ok(()), |directory| directory.checkpoint_truncations()))?;
+            *self.truncations.pending.lock() = None;
+            self.truncations.is_pending.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Completes the follower's work before this replica leads.
+    pub(super) fn finish_following(&self) {
+        if let Err(error) = self.checkpoint_truncation() {
+            self.truncations.pending.lock().iter().for_each(|directory| directory.fail(&error));
+        }
+        if self.log.options().compact
+            && self.log_end() > 0
+            && let Err(error) = self.cap_purged_offset(NO_EPOCH)
+        {
+            tracing::error!(partition = %self, %error, "cannot update the purged offset");
+        }
+    }
+
+    /// The leader epoch of the record before this offset.
+    pub fn epoch_before(&self, offset: Offset) -> Result<LeaderEpoch, StorageError> {
+        Ok(self.log.epoch_of(offset.saturating_sub(1))?.unwrap_or(NO_EPOCH))
+    }
+}

@@ -1,0 +1,45 @@
+//! `BrokerClient`: requests to other brokers by their id, over the inter-broker listener.
+
+use std::time::Duration;
+
+use config::Settings;
+use types::NodeId;
+use wire::Request;
+
+use super::{Address, PeerError, Peers, Pool, Role};
+use crate::cluster::Cluster;
+
+/// Requests in flight to one broker. A request can wait for replication there, so each has its own connection.
+const MAX_IN_FLIGHT: usize = 64;
+
+/// Requests of one purpose to other brokers.
+#[derive(Debug)]
+pub struct BrokerClient {
+    pool: Pool,
+    cluster: Cluster,
+    listener: String,
+    timeout: Duration,
+}
+
+impl BrokerClient {
+    pub fn new(peers: Peers, cluster: Cluster, settings: &Settings) -> BrokerClient {
+        BrokerClient {
+            pool: Pool::new(peers, Role::Broker, MAX_IN_FLIGHT),
+            cluster,
+            listener: settings.listeners().inter_broker_name.clone(),
+            timeout: tasks::millis(settings.get_int("request.timeout.ms")),
+        }
+    }
+
+    /// Sends one request. Gives up after `request.timeout.ms`, or as soon as the broker is fenced.
+    pub async fn ask<R: Request>(&self, broker: NodeId, request: &R) -> Result<R::Response, PeerError> {
+        let address = Address::of_broker(&self.cluster.image(), broker, &self.listener)?;
+        let fenced = self.cluster.wait_for(|image| image.broker(broker).is_none_or(|it| it.fenced));
+        tokio::select! {
+            biased;
+            response = self.pool.ask(&address, request) => response,
+            () = fenced => Err(PeerError::Closed),
+            () = tasks::sleep(self.timeout) => Err(PeerError::TimedOut),
+        }
+    }
+}

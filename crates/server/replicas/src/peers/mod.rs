@@ -1,0 +1,172 @@
+//! Connections to other nodes. `Transport` is the one seam: TCP implements it in production, and the simulation has
+//! its own. Framing, timeouts, pooling and retries are above the seam, so the simulation runs them too.
+
+mod brokers;
+mod connection;
+pub mod foreign;
+mod lost;
+mod pool;
+pub mod query;
+mod security;
+mod tcp;
+#[cfg(test)]
+mod tests;
+
+pub use brokers::BrokerClient;
+pub use connection::Connection;
+pub use lost::LostBrokers;
+pub use pool::Pool;
+pub use tcp::Tcp;
+
+use std::fmt::{self, Debug};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::Settings;
+use metadata::ClusterImage;
+use tasks::BoxFuture;
+use types::{NodeId, Str};
+use wire::{ApiKey, ApiVersionsResponse};
+
+/// The client software name that a node sends in ApiVersions.
+pub const SOFTWARE_NAME: &str = "vltava-node";
+
+/// A tagged field that only Vltava nodes exchange; Apache Kafka skips it. In an ApiVersions response it is empty and
+/// identifies Vltava. In an Envelope response it holds the metadata offset that includes the request's effect.
+/// In BrokerRegistration it holds the broker epoch that the registration replaces.
+pub const VLTAVA_TAG: u32 = 0x5654;
+
+/// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
+pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {
+    let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
+    (!timeout.is_zero()).then(|| (timeout * 5).clamp(Duration::from_secs(4), Duration::from_secs(3_600)))
+}
+
+/// The two roles of a node, each with its own listeners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Broker,
+    Controller,
+}
+
+/// Where a node listens.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    pub host: Str,
+    pub port: u16,
+}
+
+impl Address {
+    /// The address of a registered broker on one listener.
+    pub fn of_broker(image: &ClusterImage, broker: NodeId, listener: &str) -> Result<Address, PeerError> {
+        let endpoint = image.broker_endpoint(broker, listener).ok_or_else(|| {
+            PeerError::Misconfigured(format!(
+                "broker {broker} does not advertise the listener {listener}: set the same inter.broker.listener.name \
+                 on all brokers"
+            ))
+        })?;
+        Ok(Address { host: endpoint.host.clone(), port: endpoint.port })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Address { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// Why a request to another node has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerError {
+    /// The host is up and no process listens on the port.
+    #[error("the connection was refused")]
+    Refused,
+    #[error("the connection was closed")]
+    Closed,
+    #[error("no response in time")]
+    TimedOut,
+    #[error("{0}")]
+    Unreachable(String),
+    /// A retry does not help until an operator changes a setting. The text names the cause and the remedy.
+    #[error("{0}")]
+    Misconfigured(String),
+    #[error("the node supports no common version of {0}")]
+    Unsupported(ApiKey),
+    #[error("malformed message: {0}")]
+    Malformed(String),
+}
+
+/// Opens connections to other nodes.
+pub trait Transport: Debug + Send + Sync {
+    /// Connects to a listener of this role, exchanges ApiVersions and authenticates.
+    fn dial<'a>(&'a self, role: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>>;
+
+    /// Uses these settings for later connections.
+    fn reconfigure(&self, settings: &Arc<Settings>);
+
+    /// The transport to another cluster.
+    fn foreign(&self, config: &vltava_client::ClientConfig) -> Arc<dyn Transport> {
+        Arc::new(foreign::Foreign::new(config.clone()))
+    }
+}
+
+/// A new connection.
+pub struct Dialed {
+    pub link: Box<dyn Link>,
+    pub api_versions: ApiVersionsResponse,
+    /// How long the SASL session lasts, if the peer limits it.
+    pub lifetime: Option<Duration>,
+}
+
+/// Frames in both directions. Dropping a link closes it.
+pub trait Link: Send {
+    /// Sends one frame, which starts with its length.
+    fn send(&mut self, frame: Bytes) -> BoxFuture<'_, Result<(), PeerError>>;
+
+    /// Receives the next frame, without its length.
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, PeerError>>;
+
+    /// The length of the next frame, as soon as it is known. Only `poll_receive` allocates memory for the frame. A link
+    /// without a receive buffer returns 0 at once.
+    fn poll_frame_length(&mut self, _: &mut Context<'_>) -> Poll<Result<usize, PeerError>> {
+        Poll::Ready(Ok(0))
+    }
+
+    /// The bytes that have arrived of an incomplete frame.
+    fn partial_bytes(&self) -> usize {
+        0
+    }
+
+    /// Frees the receive buffer of an idle link.
+    fn release_buffer(&mut self) {}
+}
+
+/// This node's access to the others. Clones share the transport.
+#[derive(Clone, Debug)]
+pub struct Peers {
+    transport: Arc<dyn Transport>,
+    client_id: Arc<str>,
+}
+
+impl Peers {
+    pub fn new(node: NodeId, transport: Arc<dyn Transport>) -> Peers {
+        Peers { transport, client_id: client_id(node).into() }
+    }
+
+    /// Opens a connection. The caller limits the time.
+    pub async fn connect(&self, role: Role, address: &Address) -> Result<Connection, PeerError> {
+        Ok(Connection::new(self.transport.dial(role, address).await?, self.client_id.clone()))
+    }
+
+    /// Uses these settings for later connections.
+    pub fn reconfigure(&self, settings: &Arc<Settings>) {
+        self.transport.reconfigure(settings);
+    }
+}
+
+fn client_id(node: NodeId) -> String {
+    format!("vltava-node-{node}")
+}

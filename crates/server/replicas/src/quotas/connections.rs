@@ -1,0 +1,283 @@
+//! Who may connect: how many at once and how many a second, for the node, a listener and an address.
+//!
+//! Too many at once are sent away. Too many a second on a listener or the node wait to be accepted; from an address they are kept waiting
+//! and then sent away, as in Kafka. The limits change at run time; whoever is connected stays. Listeners for controllers are left out of
+//! what the node counts as a whole, so that a crowd of clients does not keep those away who could help.
+//! As in Kafka, so is the inter-broker listener if clients have another one.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use config::Settings;
+use net::Entrance;
+use observe::{Page, Recent};
+use parking_lot::Mutex;
+
+use super::Quotas;
+use super::rate::{Rate, Windows};
+use super::usage::Usage;
+
+/// The connections of a node; clones share them.
+#[derive(Clone, Debug)]
+pub struct Connections(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    quotas: Arc<Quotas>,
+    windows: Windows,
+    rules: ArcSwap<Rules>,
+    open: Mutex<Open>,
+    /// New connections from addresses that have a quota.
+    from: Usage<IpAddr>,
+}
+
+/// What is allowed.
+#[derive(Debug)]
+struct Rules {
+    node: Bounds,
+    listeners: HashMap<String, Bounds>,
+    per_address: usize,
+    of_address: HashMap<IpAddr, usize>,
+    /// The inter-broker listener, if clients have another one.
+    protected: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    at_once: usize,
+    per_second: f64,
+}
+
+/// What is open, and what came lately.
+#[derive(Debug, Default)]
+struct Open {
+    node: Count,
+    listeners: HashMap<Arc<str>, Count>,
+    addresses: HashMap<IpAddr, usize>,
+}
+
+#[derive(Debug, Default)]
+struct Count {
+    open: usize,
+    /// How many there were, those that are open included.
+    created: u64,
+    rate: Rate,
+    /// How fast they end.
+    ended: Recent,
+    /// How long the last one waited to be accepted.
+    waits: Duration,
+    /// How long the last one waited because too many came from its address.
+    waits_for_address: Duration,
+}
+
+/// The place of an open connection, free again when it is dropped.
+#[derive(Debug)]
+pub struct Place {
+    shared: Arc<Shared>,
+    listener: Arc<str>,
+    counts_for_node: bool,
+    address: IpAddr,
+}
+
+impl Connections {
+    pub fn new(settings: &Settings, quotas: Arc<Quotas>) -> Connections {
+        let windows = Windows::new(settings.get_int("quota.window.num"), settings.get_int("quota.window.size.seconds"));
+        let from = Usage::new(windows, |_| IpAddr::from([0; 4]));
+        let rules = ArcSwap::from_pointee(Rules::of(settings));
+        Connections(Arc::new(Shared { quotas, windows, rules, open: Mutex::default(), from }))
+    }
+
+    /// The settings have changed.
+    pub fn take_up(&self, settings: &Settings) {
+        self.0.rules.store(Arc::new(Rules::of(settings)));
+    }
+
+    /// Is this a broker listener to which the node's limits do not apply?
+    pub fn is_protected(&self, listener: &str) -> bool {
+        self.0.rules.load().protected.as_deref() == Some(listener)
+    }
+
+    /// Somebody connects.
+    pub fn enter(&self, listener: &Arc<str>, for_controllers: bool, address: IpAddr, now: Duration) -> Entrance<Place> {
+        let (shared, rules, address) = (&self.0, self.0.rules.load(), address.to_canonical());
+        let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
+        let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
+        let counts_for_node = !for_controllers && !self.is_protected(listener);
+        let mut open = shared.open.lock();
+        let Open { node, listeners, addresses } = &mut *open;
+        let on_listener = listeners.entry(listener.clone()).or_default();
+        let from_address = addresses.get(&address).copied().unwrap_or(0);
+        if from_address >= per_address {
+            return Entrance::Closed("of the address");
+        } else if counts_for_node && node.open >= rules.node.at_once {
+            return Entrance::Full;
+        } else if on_listener.open >= bounds.at_once {
+            return Entrance::Closed("of the listener");
+        }
+        on_listener.open += 1;
+        on_listener.created += 1;
+        node.open += usize::from(counts_for_node);
+        *addresses.entry(address).or_default() += 1;
+        let place = Place { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
+        let too_fast = shared.pause_of(address, now);
+        on_listener.waits_for_address = too_fast;
+        if !too_fast.is_zero() {
+            return Entrance::Later(place, too_fast);
+        }
+        let mut pause = on_listener.came(bounds.per_second, now, shared.windows);
+        if counts_for_node {
+            pause = pause.max(node.came(rules.node.per_second, now, shared.windows));
+        }
+        Entrance::Open(place, pause)
+    }
+
+    /// Prints what is open and how fast connections come, under Kafka's names.
+    pub fn print(&self, now: Duration, page: &mut Page) {
+        const GROUP: &str = "kafka_server_socket_server_metrics";
+        let (mut open, windows) = (self.0.open.lock(), self.0.windows);
+        let rate = open.node.rate.per_second(now, windows);
+        page.gauge(&format!("{GROUP}_broker_connection_accept_rate"), &[], rate);
+        for (listener, count) in &mut open.listeners {
+            let (labels, ended) = ([("listener", &**listener)], count.created - count.open as u64);
+            page.counter(&format!("{GROUP}_connection_creation_total"), &labels, count.created);
+            page.counter(&format!("{GROUP}_connection_close_total"), &labels, ended);
+            let rate = count.rate.per_second(now, windows);
+            let mut gauge = |name: &str, value: f64| page.gauge(&format!("{GROUP}_{name}"), &labels, value);
+            gauge("connection_count", count.open as f64);
+            gauge("connection_accept_rate", rate);
+            gauge("connection_creation_rate", rate);
+            gauge("connection_close_rate", count.ended.ratio(now, ended as f64, now.as_secs_f64()));
+            gauge("connection_accept_throttle_time", count.waits.as_secs_f64() * 1_000.0);
+            gauge("ip_connection_accept_throttle_time", count.waits_for_address.as_secs_f64() * 1_000.0);
+        }
+    }
+}
+
+impl Shared {
+    /// How long somebody waits before he is sent away because too many came from his address; zero: he is not.
+    fn pause_of(&self, address: IpAddr, now: Duration) -> Duration {
+        let Some(limit) = self.quotas.connection_rate(address) else { return Duration::ZERO };
+        self.from.of(&address, now, |used, windows| {
+            used.rate.record(1.0, now, windows);
+            let pause = used.rate.pause(limit, now, windows).min(windows.length());
+            if !pause.is_zero() {
+                // He does not come in, so he does not count.
+                used.rate.record(-1.0, now, windows);
+            }
+            pause
+        })
+    }
+}
+
+impl Count {
+    /// One more came: how long the next one waits.
+    fn came(&mut self, per_second: f64, now: Duration, windows: Windows) -> Duration {
+        self.rate.record(1.0, now, windows);
+        self.waits = self.rate.pause(per_second, now, windows).min(windows.length());
+        self.waits
+    }
+}
+
+impl Rules {
+    fn of(settings: &Settings) -> Rules {
+        let bounds = |value: &dyn Fn(&str) -> i32| Bounds {
+            at_once: usize::try_from(value("max.connections")).unwrap_or(0),
+            // A limit of zero a second is one connection in every round of windows: a pause must end.
+            per_second: f64::from(value("max.connection.creation.rate")).max(0.01),
+        };
+        let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
+        let listeners = settings.listeners().all.iter();
+        let of_brokers = listeners.clone().filter(|it| !settings.listeners().is_controller(&it.name)).count();
+        Rules {
+            protected: (of_brokers > 1).then(|| settings.listeners().inter_broker_name.clone()),
+            node: bounds(&|key| settings.get_int(key)),
+            listeners: listeners.map(|listener| (listener.name.clone(), of_listener(&listener.name))).collect(),
+            per_address: usize::try_from(settings.get_int("max.connections.per.ip")).unwrap_or(0),
+            of_address: settings.connections_of_addresses().into_iter().collect(),
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut open = self.shared.open.lock();
+        open.node.open -= usize::from(self.counts_for_node);
+        if let Some(count) = open.listeners.get_mut(&self.listener) {
+            count.open -= 1;
+        }
+        if let Some(count) = open.addresses.get_mut(&self.address) {
+            *count -= 1;
+            if *count == 0 {
+                open.addresses.remove(&self.address);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{limited, seconds};
+    use super::*;
+    use metadata::image::QuotaKey;
+
+    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+    fn connections(set: &[(&str, &str)], quotas: Quotas) -> Connections {
+        let mut properties = Settings::zero_configuration_properties();
+        properties.extend(set.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let (settings, _) = Settings::from_properties(&properties).expect("valid");
+        Connections::new(&settings, Arc::new(quotas))
+    }
+
+    fn unlimited() -> Quotas {
+        limited(QuotaKey::ProducerByteRate, 1.0)
+    }
+
+    fn enter(connections: &Connections, listener: &str, address: IpAddr) -> Result<(Place, Duration), &'static str> {
+        match connections.enter(&listener.into(), listener == "CONTROLLER", address, seconds(100)) {
+            Entrance::Open(place, pause) => Ok((place, pause)),
+            Entrance::Later(..) => Err("later"),
+            Entrance::Full => Err("of the node"),
+            Entrance::Closed(why) => Err(why),
+        }
+    }
+
+    #[test]
+    fn a_place_is_free_again_when_its_connection_ends() {
+        let few = connections(&[("max.connections", "1")], unlimited());
+        let first = enter(&few, "PLAINTEXT", HERE).expect("empty");
+        assert_eq!(enter(&few, "PLAINTEXT", HERE).unwrap_err(), "of the node");
+        let helper = enter(&few, "CONTROLLER", HERE).expect("controllers have a door of their own");
+        assert_eq!(enter(&few, "CONTROLLER", HERE).unwrap_err(), "of the listener");
+        drop((first, helper));
+        enter(&few, "PLAINTEXT", HERE).expect("empty again");
+        assert!(few.0.open.lock().addresses.is_empty());
+    }
+
+    #[test]
+    fn listeners_and_addresses_have_limits_of_their_own() {
+        let other = IpAddr::from([10, 0, 0, 1]);
+        let set = [
+            ("listener.name.plaintext.max.connections", "3"),
+            ("max.connections.per.ip", "1"),
+            ("max.connections.per.ip.overrides", "10.0.0.1:2"),
+        ];
+        let few = connections(&set, unlimited());
+        let _first = enter(&few, "PLAINTEXT", HERE).expect("empty");
+        assert_eq!(enter(&few, "PLAINTEXT", HERE).unwrap_err(), "of the address");
+        let _others = [enter(&few, "PLAINTEXT", other), enter(&few, "PLAINTEXT", "::ffff:10.0.0.1".parse().unwrap())];
+        assert_eq!(enter(&few, "PLAINTEXT", IpAddr::from([10, 0, 0, 2])).unwrap_err(), "of the listener");
+    }
+
+    #[test]
+    fn who_comes_too_fast_waits_and_an_address_with_a_quota_is_sent_away() {
+        let slow = connections(&[("max.connection.creation.rate", "1")], unlimited());
+        let pauses: Vec<Duration> = (0..11).map(|_| enter(&slow, "PLAINTEXT", HERE).expect("in time").1).collect();
+        assert!(pauses[..10].iter().all(Duration::is_zero) && pauses[10] == seconds(1), "{pauses:?}");
+        // A quota of all users says nothing about addresses.
+        assert_eq!(slow.0.pause_of(HERE, seconds(100)), Duration::ZERO);
+    }
+}

@@ -1,0 +1,171 @@
+//! Which limit holds for a client, and with whom he shares it.
+//!
+//! The narrowest quota counts, in Kafka's order: user and client id, user and any client id, user; then the same for any user; then the
+//! client id, then any client id. A quota of a pair is had by each pair, one of a user by all his clients together, one of a client id
+//! by all who use it.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use metadata::ClusterImage;
+use metadata::image::quota::{CLIENT_ID, IP, USER};
+use metadata::image::{QuotaEntity, QuotaKey};
+use types::Str;
+
+/// Who sends a request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Client {
+    /// The user; empty where all users of a client id share a quota.
+    pub user: Str,
+    /// What the client calls itself; empty where all clients of a user share a quota.
+    pub client_id: Str,
+}
+
+/// Whom a quota names on one side.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Part {
+    /// The quota says nothing about it.
+    Nobody,
+    /// Everybody who has no quota of his own.
+    Others,
+    One(Str),
+}
+
+/// Every quota of the cluster, ready to be looked up.
+#[derive(Debug, Default)]
+pub struct Limits {
+    clients: HashMap<(QuotaKey, Part, Part), f64>,
+    addresses: HashMap<IpAddr, f64>,
+    other_addresses: Option<f64>,
+}
+
+impl Limits {
+    pub fn of(image: &ClusterImage) -> Limits {
+        let mut limits = Limits::default();
+        for (entity, quotas) in image.client_quotas().iter() {
+            // A log may hold what another version of Kafka knows; a limit of nothing would stop a client for good.
+            let known = quotas.iter().filter_map(|(name, value)| Some((QuotaKey::named(name)?, *value)));
+            known.filter(|(_, value)| *value > 0.0).for_each(|(key, value)| limits.enter(entity, key, value));
+        }
+        limits
+    }
+
+    fn enter(&mut self, entity: &QuotaEntity, key: QuotaKey, value: f64) {
+        match entity.0.get(IP) {
+            Some(None) => self.other_addresses = Some(value),
+            Some(Some(address)) => {
+                if let Ok(address) = address.parse::<IpAddr>() {
+                    self.addresses.insert(address.to_canonical(), value);
+                }
+            }
+            None => {
+                let part = |kind: &str| match entity.0.get(kind) {
+                    None => Part::Nobody,
+                    Some(None) => Part::Others,
+                    Some(Some(name)) => Part::One(name.clone()),
+                };
+                self.clients.insert((key, part(USER), part(CLIENT_ID)), value);
+            }
+        }
+    }
+
+    /// Is anybody limited in this?
+    pub(crate) fn limit_any(&self, key: QuotaKey) -> bool {
+        match key.is_of_addresses() {
+            true => self.other_addresses.is_some() || !self.addresses.is_empty(),
+            false => self.clients.keys().any(|(limited, ..)| *limited == key),
+        }
+    }
+
+    /// The limit of a client, and who shares it.
+    pub(crate) fn of_client(&self, key: QuotaKey, client: &Client) -> Option<(f64, Client)> {
+        let (user, id) = (Part::One(client.user.clone()), Part::One(client.client_id.clone()));
+        let of_user = || Client { client_id: Str::EMPTY, ..client.clone() };
+        let of_id = || Client { user: Str::EMPTY, ..client.clone() };
+        let order: [(&Part, &Part, &dyn Fn() -> Client); 8] = [
+            (&user, &id, &|| client.clone()),
+            (&user, &Part::Others, &|| client.clone()),
+            (&user, &Part::Nobody, &of_user),
+            (&Part::Others, &id, &|| client.clone()),
+            (&Part::Others, &Part::Others, &|| client.clone()),
+            (&Part::Others, &Part::Nobody, &of_user),
+            (&Part::Nobody, &id, &of_id),
+            (&Part::Nobody, &Part::Others, &of_id),
+        ];
+        order.into_iter().find_map(|(user, id, shared)| {
+            let limit = self.clients.get(&(key, user.clone(), id.clone()))?;
+            Some((*limit, shared()))
+        })
+    }
+
+    /// New connections a second from an address.
+    pub(crate) fn of_address(&self, address: IpAddr) -> Option<f64> {
+        self.addresses.get(&address.to_canonical()).copied().or(self.other_addresses)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use records::client_quota_record::Entity;
+    use records::{ClientQuotaRecord, MetadataRecord};
+
+    const KEY: QuotaKey = QuotaKey::ProducerByteRate;
+
+    type Parts<'a> = &'a [(&'a str, Option<&'a str>)];
+    type Limit<'a> = (Parts<'a>, QuotaKey, f64);
+
+    fn client(user: &str, client_id: &str) -> Client {
+        Client { user: user.into(), client_id: client_id.into() }
+    }
+
+    fn limits(quotas: &[Limit<'_>]) -> Limits {
+        let mut image = ClusterImage::new();
+        for (parts, key, value) in quotas {
+            let part = |(kind, name): &(&str, Option<&str>)| Entity {
+                entity_type: (*kind).into(),
+                entity_name: name.map(Str::from),
+                ..Entity::default()
+            };
+            let entity = parts.iter().map(part).collect();
+            let record = ClientQuotaRecord { entity, key: key.name().into(), value: *value, ..Default::default() };
+            image.apply(&MetadataRecord::ClientQuota(record)).expect("it fits");
+        }
+        Limits::of(&image)
+    }
+
+    #[test]
+    fn the_narrowest_quota_counts_and_says_who_shares_it() {
+        let (a, c) = (Some("a"), Some("c"));
+        // From the widest to the narrowest: each one added takes the place of those before it.
+        let order: [(Parts<'_>, Client); 8] = [
+            (&[(CLIENT_ID, None)], client("", "c")),
+            (&[(CLIENT_ID, c)], client("", "c")),
+            (&[(USER, None)], client("a", "")),
+            (&[(USER, None), (CLIENT_ID, None)], client("a", "c")),
+            (&[(USER, None), (CLIENT_ID, c)], client("a", "c")),
+            (&[(USER, a)], client("a", "")),
+            (&[(USER, a), (CLIENT_ID, None)], client("a", "c")),
+            (&[(USER, a), (CLIENT_ID, c)], client("a", "c")),
+        ];
+        let mut quotas: Vec<Limit<'_>> = Vec::new();
+        for (place, (parts, shared)) in order.into_iter().enumerate() {
+            let value = (place + 1) as f64;
+            quotas.push((parts, KEY, value));
+            assert_eq!(limits(&quotas).of_client(KEY, &client("a", "c")), Some((value, shared)), "{parts:?}");
+        }
+        let all = limits(&quotas);
+        assert_eq!(all.of_client(KEY, &client("b", "d")), Some((4.0, client("b", "d"))));
+        assert_eq!(all.of_client(QuotaKey::ConsumerByteRate, &client("a", "c")), None);
+        assert!(all.limit_any(KEY) && !all.limit_any(QuotaKey::ConnectionCreationRate));
+    }
+
+    #[test]
+    fn an_address_counts_by_its_meaning() {
+        let key = QuotaKey::ConnectionCreationRate;
+        let limits = limits(&[(&[(IP, Some("10.0.0.1"))], key, 5.0), (&[(IP, None)], key, 7.0)]);
+        assert_eq!(limits.of_address("::ffff:10.0.0.1".parse().unwrap()), Some(5.0));
+        assert_eq!(limits.of_address("10.0.0.2".parse().unwrap()), Some(7.0));
+        assert!(limits.limit_any(key));
+    }
+}

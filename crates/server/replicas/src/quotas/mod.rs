@@ -1,0 +1,286 @@
+//! Quotas: how much clients may send, fetch, ask for and change, and how long they pause when it was too much (KIP-13, KIP-219, KIP-599).
+//!
+//! ```text
+//!  request ─▶ handler ─▶ Charge: was it too much? ─▶ answer with throttle_time_ms ─▶ nothing is read from the connection for so long
+//! ```
+//!
+//! An answer is never held back: the client is told, and whoever does not listen is not heard. While nobody is limited in something, one
+//! atomic load is all that it costs. What clients used is kept in bounded memory (`usage.rs`).
+
+mod connections;
+mod limits;
+mod rate;
+mod replication;
+mod usage;
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use config::Settings;
+use metadata::image::QuotaKey;
+use metadata::{Changes, ClusterImage};
+use observe::Page;
+use types::Str;
+
+pub use connections::{Connections, Place};
+pub use limits::Client;
+pub use replication::{Throttle, Throttles};
+
+use limits::Limits;
+use rate::Windows;
+use usage::Usage;
+
+/// Client ids are told apart by so many characters.
+const MAX_CLIENT_ID_CHARS: usize = 256;
+
+/// What each kind of quota is called in metrics: Kafka's type, and its name for what is measured.
+const MEASURED: [(QuotaKey, &str, &str); 4] = [
+    (QuotaKey::ProducerByteRate, "produce", "byte_rate"),
+    (QuotaKey::ConsumerByteRate, "fetch", "byte_rate"),
+    (QuotaKey::RequestPercentage, "request", "request_time"),
+    (QuotaKey::ControllerMutationRate, "controllermutation", "mutation_rate"),
+];
+
+/// The quotas of a node's clients, and what they used of them.
+#[derive(Debug)]
+pub struct Quotas {
+    /// A bit for each key in which somebody is limited.
+    limited: AtomicU8,
+    limits: ArcSwap<Limits>,
+    used: [Usage<Client>; 4],
+}
+
+/// May a fetch be answered with what it found?
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fetched {
+    /// Yes, and then the client pauses.
+    Told(Duration),
+    /// Not before this pause.
+    Withheld(Duration),
+}
+
+impl Quotas {
+    /// Nobody is limited yet.
+    pub fn new(settings: &Settings) -> Quotas {
+        let windows = |prefix: &str| {
+            let value = |name: &str| settings.get_int(&format!("{prefix}quota.window.{name}"));
+            Windows::new(value("num"), value("size.seconds"))
+        };
+        let used = MEASURED.map(|(key, ..)| match key {
+            QuotaKey::ControllerMutationRate => Usage::new(windows("controller."), any_client_of_his),
+            _ => Usage::new(windows(""), any_client_of_his),
+        });
+        Quotas { limited: AtomicU8::new(0), limits: ArcSwap::default(), used }
+    }
+
+    /// Quotas have changed. They hold from the next request on.
+    pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
+        if changes.client_quotas.is_empty() {
+            return;
+        }
+        let limits = Limits::of(image);
+        let limited =
+            QuotaKey::ALL.into_iter().filter(|key| limits.limit_any(*key)).fold(0, |bits, key| bits | bit(key));
+        self.limits.store(limits.into());
+        self.limited.store(limited, Ordering::Release);
+    }
+
+    /// Is anybody limited in this?
+    pub fn limit(&self, key: QuotaKey) -> bool {
+        self.limited.load(Ordering::Acquire) & bit(key) != 0
+    }
+
+    /// Is anybody limited in anything that requests use up?
+    pub fn limit_requests(&self) -> bool {
+        self.limited.load(Ordering::Acquire) & !bit(QuotaKey::ConnectionCreationRate) != 0
+    }
+
+    /// Enters what a client used, and says how long he shall pause.
+    pub fn use_up(&self, key: QuotaKey, client: &Client, amount: f64, now: Duration) -> Duration {
+        let Some((usage, limit, shared)) = self.of(key, client) else { return Duration::ZERO };
+        usage.of(&shared, now, |used, windows| {
+            used.rate.record(amount, now, windows);
+            let pause = used.rate.pause(limit, now, windows);
+            // Time is used in small pieces: a client that used too much of it is asked again soon.
+            let pause = if key == QuotaKey::RequestPercentage { pause.min(windows.length()) } else { pause };
+            used.paused(pause, now, windows);
+            pause
+        })
+    }
+
+    /// The most bytes that a fetch may find: more than this could never be told.
+    pub fn fetch_room(&self, client: &Client) -> u32 {
+        let found = self.of(QuotaKey::ConsumerByteRate, client);
+        found.map_or(u32::MAX, |(usage, limit, _)| usage.windows().burst(limit).min(f64::from(u32::MAX)) as u32)
+    }
+
+    /// A fetch has found so many bytes. What is withheld is not counted: the client asks for it again. A batch that is larger than all that
+    /// may come at once is told when nothing came before it, or it could never be read.
+    pub fn fetched(&self, client: &Client, bytes: usize, now: Duration) -> Fetched {
+        let Some((usage, limit, shared)) = self.of(QuotaKey::ConsumerByteRate, client) else {
+            return Fetched::Told(Duration::ZERO);
+        };
+        usage.of(&shared, now, |used, windows| {
+            let is_first = used.rate.sum(now, windows) <= 0.0;
+            used.rate.record(bytes as f64, now, windows);
+            let pause = used.rate.pause(limit, now, windows);
+            used.paused(pause, now, windows);
+            if pause.is_zero() || bytes == 0 || is_first {
+                return Fetched::Told(pause);
+            }
+            used.rate.record(-(bytes as f64), now, windows);
+            Fetched::Withheld(pause)
+        })
+    }
+
+    /// New connections a second from an address, if they are limited.
+    fn connection_rate(&self, address: IpAddr) -> Option<f64> {
+        self.limit(QuotaKey::ConnectionCreationRate).then(|| self.limits.load().of_address(address)).flatten()
+    }
+
+    /// What a client used of a quota, its limit, and who shares it; none if he has none.
+    fn of(&self, key: QuotaKey, client: &Client) -> Option<(&Usage<Client>, f64, Client)> {
+        if !self.limit(key) {
+            return None;
+        }
+        let (limit, mut shared) = self.limits.load().of_client(key, client)?;
+        // Clients choose their ids, and these are kept and printed: the beginning must do.
+        if let Some((end, _)) = shared.client_id.char_indices().nth(MAX_CLIENT_ID_CHARS) {
+            shared.client_id = Str::from(&shared.client_id[..end]);
+        }
+        let place = MEASURED.iter().position(|(measured, ..)| *measured == key)?;
+        Some((&self.used[place], limit, shared))
+    }
+
+    /// Prints what is used, under Kafka's names.
+    pub fn print(&self, now: Duration, page: &mut Page) {
+        for ((key, kind, measure), usage) in MEASURED.iter().zip(&self.used) {
+            usage.each(now, |client: &Client, used, windows| {
+                let labels = [("user", client.user.as_str()), ("client_id", client.client_id.as_str())];
+                let mut gauge = |name: &str, value| page.gauge(&format!("kafka_server_{kind}_{name}"), &labels, value);
+                gauge(measure, used.rate.per_second(now, windows));
+                gauge("throttle_time", used.average_pause_ms(now, windows));
+                if *key == QuotaKey::ControllerMutationRate
+                    && let Some((limit, _)) = self.limits.load().of_client(*key, client)
+                {
+                    gauge("tokens", used.bucket.left(limit, now, windows));
+                }
+            });
+        }
+    }
+}
+
+/// Those of a user that find no place of their own.
+fn any_client_of_his(client: &Client) -> Client {
+    Client { client_id: Str::EMPTY, ..client.clone() }
+}
+
+/// A client as quotas know him.
+pub fn client(user: &str, client_id: &str) -> Client {
+    Client { user: Str::from(user), client_id: Str::from(client_id) }
+}
+
+fn bit(key: QuotaKey) -> u8 {
+    1 << key as u8
+}
+
+impl Quotas {
+    /// Takes partitions off a client's credit: the pause that he owes, or, where he is refused, the one after which he may try again.
+    pub fn mutate(
+        &self,
+        client: &Client,
+        partitions: f64,
+        is_strict: bool,
+        now: Duration,
+    ) -> Result<Duration, Duration> {
+        let Some((usage, limit, shared)) = self.of(QuotaKey::ControllerMutationRate, client) else {
+            return Ok(Duration::ZERO);
+        };
+        usage.of(&shared, now, |used, windows| {
+            if is_strict && used.bucket.left(limit, now, windows) < 0.0 {
+                let pause = used.bucket.pause(limit, now, windows);
+                used.paused(pause, now, windows);
+                return Err(pause);
+            }
+            used.rate.record(partitions, now, windows);
+            used.bucket.take(partitions, limit, now, windows);
+            let debt = used.bucket.pause(limit, now, windows);
+            // It is not forgotten before the debt is paid; what is given back may shorten that.
+            used.last = now + debt;
+            if is_strict {
+                return Ok(Duration::ZERO);
+            }
+            used.paused(debt, now, windows);
+            Ok(debt)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metadata::image::quota::USER;
+    use records::client_quota_record::Entity;
+    use records::{ClientQuotaRecord, MetadataRecord};
+
+    pub(super) fn seconds(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    /// Every user is limited in this.
+    pub(super) fn limited(key: QuotaKey, value: f64) -> Quotas {
+        let (settings, _) = Settings::from_properties(&Settings::zero_configuration_properties()).expect("valid");
+        let quotas = Quotas::new(&settings);
+        let (before, mut image) = (ClusterImage::new(), ClusterImage::new());
+        let entity = vec![Entity { entity_type: USER.into(), entity_name: None, ..Entity::default() }];
+        let record = ClientQuotaRecord { entity, key: key.name().into(), value, ..ClientQuotaRecord::default() };
+        image.apply(&MetadataRecord::ClientQuota(record)).expect("it fits");
+        quotas.follow(&Changes::between(&before, &image), &image);
+        quotas
+    }
+
+    #[test]
+    fn only_what_is_limited_is_counted() {
+        let quotas = limited(QuotaKey::ProducerByteRate, 100.0);
+        assert!(quotas.limit(QuotaKey::ProducerByteRate) && !quotas.limit(QuotaKey::RequestPercentage));
+        let (alice, now) = (client("alice", "c"), seconds(1));
+        assert_eq!(quotas.use_up(QuotaKey::RequestPercentage, &alice, 1e9, now), Duration::ZERO);
+        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &alice, 1_500.0, now), seconds(5));
+        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &client("alice", "d"), 0.0, now), seconds(5));
+        assert_eq!(quotas.use_up(QuotaKey::ProducerByteRate, &client("bob", "c"), 0.0, now), Duration::ZERO);
+    }
+
+    #[test]
+    fn time_makes_short_pauses_only() {
+        let quotas = limited(QuotaKey::RequestPercentage, 1.0);
+        assert_eq!(quotas.use_up(QuotaKey::RequestPercentage, &client("a", ""), 1e6, seconds(1)), seconds(1));
+    }
+
+    #[test]
+    fn a_fetch_over_the_quota_is_withheld_and_not_counted() {
+        let quotas = limited(QuotaKey::ConsumerByteRate, 100.0);
+        let (alice, now) = (client("alice", ""), seconds(1));
+        assert_eq!(quotas.fetch_room(&alice), 1_000);
+        assert_eq!(quotas.fetched(&alice, 900, now), Fetched::Told(Duration::ZERO));
+        assert_eq!(quotas.fetched(&alice, 300, now), Fetched::Withheld(seconds(2)));
+        assert_eq!(quotas.fetched(&alice, 100, now), Fetched::Told(Duration::ZERO));
+        assert_eq!(quotas.fetched(&alice, 0, now), Fetched::Told(Duration::ZERO));
+        let late = now + seconds(11);
+        assert_eq!(quotas.fetched(&alice, 3_000, late), Fetched::Told(seconds(20)), "it would never fit otherwise");
+    }
+
+    #[test]
+    fn who_is_in_debt_is_refused_until_it_is_paid_or_pauses() {
+        let quotas = limited(QuotaKey::ControllerMutationRate, 1.0);
+        let (strict, now) = (client("a", ""), seconds(10));
+        assert_eq!(quotas.mutate(&strict, 31.0, true, now), Ok(Duration::ZERO), "there is credit for eleven seconds");
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now), Err(seconds(20)));
+        assert_eq!(quotas.mutate(&strict, 1.0, true, now + seconds(20)), Ok(Duration::ZERO));
+        let permissive = client("b", "");
+        assert_eq!(quotas.mutate(&permissive, 31.0, false, now), Ok(seconds(20)));
+        assert_eq!(quotas.mutate(&permissive, -31.0, false, now), Ok(Duration::ZERO));
+        assert_eq!(quotas.mutate(&permissive, 11.0, false, now), Ok(Duration::ZERO), "what was given back is credit");
+    }
+}

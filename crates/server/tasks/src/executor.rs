@@ -1,0 +1,361 @@
+//! Runs tasks on one thread, in virtual time, in an order that follows from a seed.
+//!
+//! What this crate offers ends here as long as a thread is inside of an executor ([`Executor::enter`]). Every task has an owner, the
+//! clients or one run of the node: a node that is killed takes its tasks, timers and blocking work with it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::{Clock, Random};
+use tokio::time::Instant;
+
+/// Whose tasks: those of the clients, or of the n-th run of the node.
+pub type Owner = u32;
+
+/// The clients and their network.
+pub const CLIENTS: Owner = 0;
+
+/// Blocking work is done after so long at the most, in microseconds; now and then the disk takes its time.
+const QUICK_US: u64 = 3_000;
+const SLOW_US: u64 = 300_000;
+
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Work = Box<dyn FnOnce() + Send>;
+
+/// Runs tasks.
+#[derive(Clone)]
+pub struct Executor(Arc<Shared>);
+
+struct Shared {
+    clock: Clock,
+    state: Mutex<State>,
+}
+
+struct State {
+    random: Random,
+    next: u64,
+    /// A task that is being polled is `None`.
+    tasks: BTreeMap<u64, (Owner, Option<Task>)>,
+    ready: Vec<u64>,
+    timers: BTreeMap<(Duration, u64), Waker>,
+    blocking: BTreeMap<(Duration, u64), (Owner, Work)>,
+    /// Owners that are paused, as by SIGSTOP.
+    paused: BTreeMap<Owner, Held>,
+    /// Owners whose blocking work waits for a disk, and whether their tasks do too.
+    hung: BTreeMap<Owner, (bool, Held)>,
+    /// The tasks that have a thread of their own.
+    isolated: BTreeSet<u64>,
+    /// Event loops that take no step before the given time.
+    stalled: BTreeMap<(Owner, String), Duration>,
+    /// The owner of the task or blocking work that ran last.
+    last: Owner,
+}
+
+/// What became due while its owner was paused.
+#[derive(Default)]
+struct Held {
+    tasks: Vec<u64>,
+    work: Vec<Work>,
+}
+
+thread_local! {
+    static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
+}
+
+/// The executor that this thread is inside of, and for whom.
+#[derive(Clone)]
+pub struct Here {
+    shared: Arc<Shared>,
+    owner: Owner,
+    is_isolated: bool,
+}
+
+/// Where this thread is inside of an executor.
+pub fn here() -> Option<Here> {
+    HERE.with_borrow(Clone::clone)
+}
+
+/// Leaves the executor when it is dropped.
+pub struct Inside(Option<Here>);
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        let before = self.0.take();
+        HERE.with_borrow_mut(|here| *here = before);
+    }
+}
+
+struct WakeTask {
+    task: u64,
+    shared: Arc<Shared>,
+}
+
+impl Wake for WakeTask {
+    fn wake(self: Arc<Self>) {
+        let mut state = self.shared.state.lock();
+        if state.tasks.contains_key(&self.task) && !state.ready.contains(&self.task) {
+            state.ready.push(self.task);
+        }
+    }
+}
+
+/// The moment at which every virtual clock began: only differences to it count.
+fn beginning() -> Instant {
+    static BEGINNING: OnceLock<Instant> = OnceLock::new();
+    *BEGINNING.get_or_init(Instant::now)
+}
+
+impl Here {
+    pub fn now(&self) -> Instant {
+        beginning() + self.shared.clock.monotonic()
+    }
+
+    pub fn sleep_until(&self, deadline: Instant) -> Sleep {
+        let due = deadline.saturating_duration_since(beginning());
+        Sleep { shared: self.shared.clone(), due, timer: None }
+    }
+
+    /// The delay before the next step of an event loop. Its thread may be busy with an fsync, or stalled.
+    pub(crate) fn loop_delay(&self, name: &str) -> Sleep {
+        let state = self.shared.state.lock();
+        let is_busy = state.random.next_u64().is_multiple_of(4);
+        let delay = Duration::from_micros(if is_busy { state.random.next_u64() % QUICK_US } else { 0 });
+        let stalled = state.stalled.get(&(self.owner, name.to_owned())).copied().unwrap_or_default();
+        Sleep { shared: self.shared.clone(), due: stalled.max(self.shared.clock.monotonic() + delay), timer: None }
+    }
+
+    pub fn owner(&self) -> Owner {
+        self.owner
+    }
+
+    /// The tasks that this spawns, and theirs, run although a disk blocks the worker threads.
+    pub fn isolated(self) -> Here {
+        Here { is_isolated: true, ..self }
+    }
+
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut state = self.shared.state.lock();
+        let id = state.next();
+        state.tasks.insert(id, (self.owner, Some(Box::pin(task))));
+        if self.is_isolated {
+            state.isolated.insert(id);
+        }
+        state.ready.push(id);
+    }
+
+    pub fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        let mut state = self.shared.state.lock();
+        let most = if state.random.next_u64().is_multiple_of(50) { SLOW_US } else { QUICK_US };
+        let takes = Duration::from_micros(state.random.next_u64() % most);
+        let key = (self.shared.clock.monotonic() + takes, state.next());
+        state.blocking.insert(key, (self.owner, Box::new(work)));
+    }
+}
+
+impl State {
+    fn next(&mut self) -> u64 {
+        self.next += 1;
+        self.next
+    }
+}
+
+/// Waits for a moment.
+pub struct Sleep {
+    shared: Arc<Shared>,
+    due: Duration,
+    timer: Option<(Duration, u64)>,
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let shared = self.shared.clone();
+        if shared.clock.monotonic() >= self.due {
+            return Poll::Ready(());
+        }
+        let mut state = shared.state.lock();
+        let due = self.due;
+        let key = *self.timer.get_or_insert_with(|| (due, state.next()));
+        state.timers.insert(key, context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        let timer = self.timer.take().and_then(|key| self.shared.state.lock().timers.remove(&key));
+        drop(timer);
+    }
+}
+
+impl Executor {
+    pub fn new(seed: u64, clock: Clock) -> Executor {
+        let state = State {
+            random: Random::seeded(seed ^ 0xe8ec),
+            next: 0,
+            tasks: BTreeMap::new(),
+            ready: Vec::new(),
+            timers: BTreeMap::new(),
+            blocking: BTreeMap::new(),
+            paused: BTreeMap::new(),
+            hung: BTreeMap::new(),
+            isolated: BTreeSet::new(),
+            stalled: BTreeMap::new(),
+            last: CLIENTS,
+        };
+        Executor(Arc::new(Shared { clock, state: Mutex::new(state) }))
+    }
+
+    /// From here on, until the result is dropped, this thread works for this owner.
+    pub fn enter(&self, owner: Owner) -> Inside {
+        self.enter_thread(owner, false)
+    }
+
+    fn enter_thread(&self, owner: Owner, is_isolated: bool) -> Inside {
+        let here = Here { shared: self.0.clone(), owner, is_isolated };
+        Inside(HERE.with_borrow_mut(|before| before.replace(here)))
+    }
+
+    /// Polls one task that is ready, whichever the seed says; false where none is.
+    pub fn step(&self) -> bool {
+        let (id, owner, is_isolated, mut task) = {
+            let mut state = self.0.state.lock();
+            let count = state.ready.len() as u64;
+            if count == 0 {
+                return false;
+            }
+            let index = (state.random.next_u64() % count) as usize;
+            let id = state.ready.remove(index);
+            let state = &mut *state;
+            let Some((owner, task)) = state.tasks.get_mut(&id) else { return true };
+            if let Some(held) = state.paused.get_mut(owner) {
+                held.tasks.push(id);
+                return true;
+            }
+            let is_isolated = state.isolated.contains(&id);
+            if let Some((true, held)) = state.hung.get_mut(owner).filter(|_| !is_isolated) {
+                held.tasks.push(id);
+                return true;
+            }
+            state.last = *owner;
+            let Some(task) = task.take() else { return true };
+            (id, *owner, is_isolated, task)
+        };
+        let _inside = self.enter_thread(owner, is_isolated);
+        let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
+        let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+        let mut state = self.0.state.lock();
+        match state.tasks.get_mut(&id) {
+            Some((_, place)) if !done => *place = Some(task),
+            _ => {
+                state.tasks.remove(&id);
+                state.isolated.remove(&id);
+                drop(state);
+                drop(task);
+            }
+        }
+        true
+    }
+
+    /// The next moment at which something happens by itself.
+    pub fn next_due(&self) -> Option<Duration> {
+        let state = self.0.state.lock();
+        let timer = state.timers.first_key_value().map(|(key, _)| key.0);
+        let blocking = state.blocking.first_key_value().map(|(key, _)| key.0);
+        [timer, blocking].into_iter().flatten().min()
+    }
+
+    /// Wakes who waits for a moment that has come, and does the blocking work that is due.
+    pub fn ring(&self) {
+        let now = self.0.clock.monotonic();
+        loop {
+            let mut state = self.0.state.lock();
+            let Some(timer) = state.timers.first_entry().filter(|timer| timer.key().0 <= now) else { break };
+            let waker = timer.remove();
+            drop(state);
+            waker.wake();
+        }
+        let due = {
+            let mut state = self.0.state.lock();
+            let first = state.blocking.first_entry().filter(|work| work.key().0 <= now);
+            first.map(|work| work.remove())
+        };
+        let Some((owner, work)) = due else { return };
+        let mut state = self.0.state.lock();
+        if let Some(held) = state.paused.get_mut(&owner) {
+            return held.work.push(work);
+        }
+        if let Some((_, held)) = state.hung.get_mut(&owner) {
+            return held.work.push(work);
+        }
+        state.last = owner;
+        drop(state);
+        let _inside = self.enter(owner);
+        work();
+    }
+
+    /// The owner of the task or blocking work that ran last.
+    pub fn last_owner(&self) -> Owner {
+        self.0.state.lock().last
+    }
+
+    /// Runs nothing of this owner until [`Executor::resume`].
+    pub fn pause(&self, owner: Owner) {
+        self.0.state.lock().paused.entry(owner).or_default();
+    }
+
+    pub fn resume(&self, owner: Owner) {
+        let held = self.0.state.lock().paused.remove(&owner);
+        self.release(owner, held);
+    }
+
+    /// Runs no blocking work of this owner until [`Executor::thaw`], and with `blocks_workers` only its isolated tasks.
+    pub fn hang(&self, owner: Owner, blocks_workers: bool) {
+        self.0.state.lock().hung.entry(owner).or_default().0 |= blocks_workers;
+    }
+
+    pub fn thaw(&self, owner: Owner) {
+        let hung = self.0.state.lock().hung.remove(&owner);
+        self.release(owner, hung.map(|(_, held)| held));
+    }
+
+    fn release(&self, owner: Owner, held: Option<Held>) {
+        let (mut state, Some(held)) = (self.0.state.lock(), held) else { return };
+        state.ready.extend(held.tasks);
+        for work in held.work {
+            let key = (self.0.clock.monotonic(), state.next());
+            state.blocking.insert(key, (owner, work));
+        }
+    }
+
+    /// Delays the next step of an owner's event loop by this time.
+    pub fn stall(&self, owner: Owner, name: &str, time: Duration) {
+        self.0.state.lock().stalled.insert((owner, name.to_owned()), self.0.clock.monotonic() + time);
+    }
+
+    /// Ends everything that an owner has begun.
+    pub fn kill(&self, owner: Owner) {
+        self.thaw(owner);
+        self.resume(owner);
+        let _inside = self.enter(owner);
+        // What is dropped may begin something new on its way out.
+        loop {
+            let mut state = self.0.state.lock();
+            let tasks: Vec<u64> = state.tasks.iter().filter(|(_, task)| task.0 == owner).map(|(id, _)| *id).collect();
+            let work: Vec<_> = state.blocking.iter().filter(|(_, work)| work.0 == owner).map(|(key, _)| *key).collect();
+            let tasks: Vec<_> = tasks.iter().filter_map(|id| state.tasks.remove(id)).collect();
+            let work: Vec<_> = work.iter().filter_map(|key| state.blocking.remove(key)).collect();
+            drop(state);
+            if tasks.is_empty() && work.is_empty() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Tasks on a thread of their own, which never waits for a disk. In the simulation, a hung disk spares them.
+
+use std::io;
+
+use tokio::sync::oneshot;
+
+use super::BoxFuture;
+
+/// Runs a task, with the tasks and sockets that it creates, on a new thread. Dropping the call ends all of them.
+pub async fn run_isolated(name: &str, task: BoxFuture<'static, ()>) -> io::Result<()> {
+    #[cfg(feature = "simulation")]
+    if let Some(here) = crate::executor::here() {
+        let (mut running, ended) = oneshot::channel::<()>();
+        here.isolated().spawn(async move {
+            tokio::select! {
+                biased;
+                () = running.closed() => {}
+                () = task => {}
+            }
+        });
+        // The sender is only ever dropped.
+        let _ = ended.await;
+        return Ok(());
+    }
+    let (mut sender, ended) = oneshot::channel();
+    runtime::spawn_thread(name, move || {
+        let result = tokio::runtime::Builder::new_current_thread().enable_all().build().map(|runtime| {
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => {}
+                    () = task => {}
+                }
+            });
+        });
+        // The caller may be gone.
+        let _ = sender.send(result);
+    })?;
+    ended.await.unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
+}
