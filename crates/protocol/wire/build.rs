@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use schema::{Message, Target, emit_apis, emit_messages, parse};
+use schema::{Message, Target, emit_api_table, emit_apis, emit_messages, parse};
 
 #[expect(clippy::disallowed_methods, reason = "a build script writes the file that it generates")]
 fn main() -> Result<(), Box<dyn Error>> {
@@ -13,8 +13,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let sections = parse(include_str!("schema/protocol.txt"))?;
     let mut messages: Vec<Message> = sections.into_iter().flat_map(|section| section.messages).collect();
     let mut source = emit_messages(&messages, &target)?;
+    source += &emit_api_table(&messages, &target)?;
     // `ApiKey` gets no new variants: see src/newer_apis.rs.
-    messages.retain(|message| !matches!(message.number, Some(93 | 94)));
+    messages.retain(|message| matches!(message.number, None | Some(..=92 | 10_000)));
     source += &emit_apis(&messages, &target)?;
     let directory = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     std::fs::write(PathBuf::from(directory).join("messages.rs"), source)?;

@@ -21,7 +21,7 @@ use table::{ROWS, WITHOUT_RIGHTS};
 use testkit::{Client, TestBroker};
 use types::ErrorCode;
 use wire::metadata_request::Topic;
-use wire::{ApiKey, ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
+use wire::{Api, ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_row_holds() {
@@ -33,7 +33,7 @@ async fn every_row_holds() {
             let told = format!("{} {}: {seen}", row.name, check.name);
             // With an authorizer, Kafka fails the whole request for an unknown topic id.
             let is_known = !stage.is_own()
-                && matches!(row.api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge)
+                && matches!(row.api, Api::ShareFetch | Api::ShareAcknowledge)
                 && check.missing == Some(ResourceType::Topic)
                 && seen == "1 UNKNOWN_SERVER_ERROR";
             let is_same = seen == check.expected || is_known;
@@ -59,19 +59,19 @@ async fn every_served_api_has_a_row_or_a_reason_to_have_none() {
     let mut served = BTreeSet::new();
     for address in [broker.address(), broker.controller_address()] {
         let answer = Client::connect(address).await.ask(3, &request).await;
-        served.extend(answer.api_keys.iter().filter_map(|range| ApiKey::from_code(range.api_key)));
+        served.extend(answer.api_keys.iter().filter_map(|range| Api::from_code(range.api_key)));
     }
-    let rows: BTreeSet<ApiKey> = ROWS.iter().map(|row| row.api).collect();
-    let without: BTreeSet<ApiKey> = WITHOUT_RIGHTS.iter().map(|(api, _)| *api).collect();
+    let rows: BTreeSet<Api> = ROWS.iter().map(|row| row.api).collect();
+    let without: BTreeSet<Api> = WITHOUT_RIGHTS.iter().map(|(api, _)| *api).collect();
     assert!(rows.is_disjoint(&without), "a row and a reason to have none");
-    let between_nodes: BTreeSet<ApiKey> = between_nodes().into_iter().map(|(api, _)| api).collect();
+    let between_nodes: BTreeSet<Api> = between_nodes().into_iter().map(|(api, _)| api).collect();
     assert_eq!(served, &(&rows | &without) | &between_nodes);
 }
 
 /// A request of each API that only controller listeners serve.
-fn between_nodes() -> Vec<(ApiKey, question::Question)> {
-    fn newest<R: wire::Request>() -> (ApiKey, question::Question) {
-        (R::API, question::in_version(*R::API.stable_versions().end(), R::default()))
+fn between_nodes() -> Vec<(Api, question::Question)> {
+    fn newest<R: wire::Request>() -> (Api, question::Question) {
+        (Api::of::<R>(), question::in_version(*Api::of::<R>().stable_versions().end(), R::default()))
     }
     vec![
         newest::<wire::FetchRequest>(),

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | what a row says | `key.rs` |
 //! | the rows | `broker/<family>.rs`, `topic.rs`, `group.rs`, `own.rs`, gathered in `table.rs` |
+//! | the rows of the registry, the console and Streams | `service/` |
 //! | why a key has no effect | `reason.rs` |
 //! | encodings and line ends of all text files | `text/` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
@@ -37,6 +38,7 @@ mod reason;
 mod remote_options;
 mod resolve;
 pub mod secrets;
+pub mod service;
 mod settings;
 mod store;
 mod table;

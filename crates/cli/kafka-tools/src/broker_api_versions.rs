@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Parser;
 use terminal::exit::Failure;
 use vltava_client::{Admin, Node, NodeApiVersions};
-use wire::ApiKey;
+use wire::Api;
 
 use super::arguments::Bootstrap;
 use super::printed::{Printed, message};
@@ -45,19 +45,16 @@ fn title(node: &Node) -> String {
 }
 
 fn apis(spoken: &NodeApiVersions) -> String {
-    let unserved = ApiKey::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
+    let unserved = Api::ALL.iter().filter(|api| api.on_broker() && !api.is_vltava_only());
     let mut lines: BTreeMap<i16, String> =
         unserved.map(|api| (api.code(), format!("{}({}): UNSUPPORTED", api.name(), api.code()))).collect();
-    for (api, name) in ApiKey::NEWER_CODES.iter().filter_map(|&api| Some((api, ApiKey::request_name(api)?))) {
-        lines.insert(api, format!("{name}({api}): UNSUPPORTED"));
-    }
     for (&api, versions) in &spoken.versions {
         let range = match (versions.start(), versions.end()) {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first} to {last}"),
         };
         let name = NodeApiVersions::api_name(api).unwrap_or("UNKNOWN");
-        let line = match (ApiKey::of_request(api), spoken.usable(api)) {
+        let line = match (Api::from_code(api), spoken.usable(api)) {
             // The broker does not advertise it to Apache Kafka's tool.
             (Some(key), _) if key.is_vltava_only() => continue,
             (None, _) => format!("{name}({api}): {range}"),

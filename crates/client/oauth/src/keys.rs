@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use runtime::Random;
 use security::jwt::KeySet;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use types::Backoff;
 
 use crate::Source;
 
@@ -104,7 +106,7 @@ impl Keys {
 
     /// Reads the keys, and again when it is time; never returns. What cannot be read changes nothing.
     pub async fn keep_current(&self) {
-        let mut failures = 0u32;
+        let mut backoff = Backoff::new(self.times.backoff, self.times.backoff_max);
         let mut last_error = None;
         let mut last_wanted: Option<Instant> = None;
         loop {
@@ -113,7 +115,7 @@ impl Keys {
                     if last_error.take().is_some() {
                         tracing::info!(from = %self.source, "the token signing keys (JWKS) can be loaded again");
                     }
-                    failures = 0;
+                    backoff.reset();
                     self.until_next()
                 }
                 Err(error) => {
@@ -121,9 +123,7 @@ impl Keys {
                         tracing::warn!(from = %self.source, %error, "cannot load the token signing keys (JWKS)");
                     }
                     last_error = Some(error);
-                    failures = failures.saturating_add(1);
-                    let doubled = self.times.backoff.saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));
-                    doubled.min(self.times.backoff_max)
+                    backoff.next_delay(Random::system().next_u64())
                 }
             };
             // This reading is the one that was wanted until now.

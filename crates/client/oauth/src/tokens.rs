@@ -13,6 +13,7 @@ use runtime::{Clock, Random};
 use security::jwt::{expires_at_ms, unsecured_token};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
+use types::Backoff;
 
 use crate::endpoint::printable;
 use crate::{Endpoint, EndpointError, Source};
@@ -155,7 +156,8 @@ impl Tokens {
 
     async fn ask(&self, endpoint: &Endpoint, credentials: &ClientCredentials) -> Result<String, NoToken> {
         let until = Instant::now() + self.times.backoff_max;
-        let mut pause = self.times.backoff;
+        // As in Kafka, the maximum limits the time of all attempts together.
+        let mut backoff = Backoff::new(self.times.backoff, Duration::MAX);
         loop {
             let error = match endpoint.post(&credentials.authorization(), credentials.form()).await {
                 Ok(answer) => {
@@ -164,11 +166,11 @@ impl Tokens {
                 }
                 Err(error) => error,
             };
+            let pause = backoff.next_delay(self.random.next_u64());
             if error.is_final() || Instant::now() + pause >= until {
                 return Err(self.none(explained(&error, credentials), error.is_final()));
             }
             sleep(pause).await;
-            pause = pause.saturating_mul(2);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The table of APIs: the enum of their keys, which request belongs to which response, and one door to decode any request.
+//! The table of APIs: the enums of their keys, the response of each request, and a decoder for any request.
 
 use std::fmt::{self, Write};
 
@@ -6,8 +6,21 @@ use crate::Target;
 use crate::model::{Kind, Message};
 use crate::naming::snake_case;
 
-/// Source of `ApiKey`, its rows, the `Request` impls and `decode_any_request`; it stands beside the messages' modules.
+/// Source of the enum `Api` and its rows. It stands beside the messages' modules.
+pub fn emit_api_table(messages: &[Message], target: &Target) -> Result<String, String> {
+    let mut out = String::new();
+    emit_table(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;
+    Ok(out)
+}
+
+/// Source of the enum `ApiKey`, the `Request` impls and `decode_any_request`, for a part of the messages of `Api`.
 pub fn emit_apis(messages: &[Message], target: &Target) -> Result<String, String> {
+    let mut out = String::new();
+    emit_requests(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;
+    Ok(out)
+}
+
+fn apis(messages: &[Message]) -> Result<Vec<Api<'_>>, String> {
     let mut pairs = Vec::new();
     for request in messages.iter().filter(|message| message.kind == Kind::Request) {
         let answers = |message: &&Message| message.kind == Kind::Response && message.number == request.number;
@@ -19,9 +32,7 @@ pub fn emit_apis(messages: &[Message], target: &Target) -> Result<String, String
         let name = request.name.strip_suffix("Request").unwrap_or(&request.name);
         pairs.push(Api { code, name, request, response });
     }
-    let mut out = String::new();
-    emit(&mut out, &pairs, target).map_err(|error| error.to_string())?;
-    Ok(out)
+    Ok(pairs)
 }
 
 struct Api<'a> {
@@ -31,30 +42,31 @@ struct Api<'a> {
     response: &'a Message,
 }
 
-fn emit(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
-    let runtime = &target.runtime;
-    writeln!(out, "/// What a request asks for; the number stands at the beginning of every request.")?;
-    writeln!(
-        out,
-        "#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]\n#[repr(i16)]\npub enum ApiKey {{"
-    )?;
+fn emit_enum(out: &mut String, name: &str, apis: &[Api<'_>]) -> fmt::Result {
+    writeln!(out, "#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]")?;
+    writeln!(out, "#[repr(i16)]\npub enum {name} {{")?;
     for api in apis {
         writeln!(out, "    /// `{}`.\n    {} = {},", api.request.name, api.name, api.code)?;
     }
-    writeln!(out, "}}\nimpl ApiKey {{\n    /// Every API, in the order of the numbers.")?;
-    writeln!(out, "    pub const ALL: &'static [ApiKey] = &[")?;
+    writeln!(out, "}}\nimpl {name} {{\n    /// Every variant, in the order of the numbers.")?;
+    writeln!(out, "    pub const ALL: &'static [{name}] = &[")?;
     for api in apis {
-        writeln!(out, "        ApiKey::{},", api.name)?;
+        writeln!(out, "        {name}::{},", api.name)?;
     }
-    writeln!(
-        out,
-        "    ];\n    /// The API with this number.\n    pub const fn from_code(code: i16) -> Option<ApiKey> {{"
-    )?;
-    writeln!(out, "        Some(match code {{")?;
+    writeln!(out, "    ];\n    /// The variant with this number.")?;
+    writeln!(out, "    pub const fn from_code(code: i16) -> Option<{name}> {{\n        Some(match code {{")?;
     for api in apis {
-        writeln!(out, "            {} => ApiKey::{},", api.code, api.name)?;
+        writeln!(out, "            {} => {name}::{},", api.code, api.name)?;
     }
-    writeln!(out, "            _ => return None,\n        }})\n    }}")?;
+    writeln!(out, "            _ => return None,\n        }})\n    }}\n}}")
+}
+
+fn emit_table(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
+    let runtime = &target.runtime;
+    writeln!(out, "/// Every API of the schema. Its number stands at the beginning of each request.")?;
+    writeln!(out, "#[non_exhaustive]")?;
+    emit_enum(out, "Api", apis)?;
+    writeln!(out, "impl Api {{")?;
     writeln!(out, "    pub(crate) const fn row(self) -> &'static {runtime}::ApiRow {{\n        match self {{")?;
     for api in apis {
         let message = api.request;
@@ -63,7 +75,7 @@ fn emit(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
             if message.flexible.is_empty() { "None".to_owned() } else { format!("Some({})", message.flexible.first) };
         writeln!(
             out,
-            "            ApiKey::{name} => &{runtime}::ApiRow {{ name: \"{name}\", first: {}, last: {}, latest_unstable: {}, \
+            "            Api::{name} => &{runtime}::ApiRow {{ name: \"{name}\", first: {}, last: {}, latest_unstable: {}, \
              flexible_since: {flexible}, on_broker: {}, on_controller: {} }},",
             message.versions.first,
             message.versions.last,
@@ -73,7 +85,13 @@ fn emit(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
             name = api.name,
         )?;
     }
-    writeln!(out, "        }}\n    }}\n}}")?;
+    writeln!(out, "        }}\n    }}\n}}")
+}
+
+fn emit_requests(out: &mut String, apis: &[Api<'_>], target: &Target) -> fmt::Result {
+    let runtime = &target.runtime;
+    writeln!(out, "/// The APIs that the client library exposes. It gets no new variants; [`Api`] is complete.")?;
+    emit_enum(out, "ApiKey", apis)?;
     for api in apis {
         writeln!(
             out,

@@ -15,7 +15,7 @@ mod naming;
 mod parse;
 mod size;
 
-pub use emit_api::emit_apis;
+pub use emit_api::{emit_api_table, emit_apis};
 pub use emit_message::emit_messages;
 pub use emit_union::{Union, emit_union};
 pub use model::{Field, Kind, Message, Section, Type, Versions};

@@ -1,5 +1,6 @@
-//! The words everything else is written in: ids, offsets, epochs, topic names, error codes.
+//! The words everything else is written in: ids, offsets, epochs, topic names, error codes, the backoff.
 
+mod backoff;
 pub mod canary;
 mod error_code;
 #[doc(hidden)]
@@ -8,6 +9,7 @@ mod text;
 mod topic;
 mod uuid;
 
+pub use backoff::Backoff;
 pub use error_code::ErrorCode;
 pub use text::Str;
 pub use topic::{

@@ -15,7 +15,7 @@ pub use crate::reader::Reader;
 pub use crate::records::Records;
 #[cfg(any(test, feature = "arbitrary"))]
 pub use crate::sampler::{Sample, Sampler};
-pub use crate::tags::UnknownTags;
+pub use crate::unknown_tags::UnknownTags;
 pub use crate::value::{TaggedStruct, Value, Writable};
 pub use crate::writer::Writer;
 

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 
 use types::{NodeId, Str, Uuid};
 
+pub use crate::tags::FITNESS_TAG;
 use crate::{FitnessData, Message, Reader, UnknownTags, fitness_data};
-
-/// The number of the tagged field.
-pub const FITNESS_TAG: u32 = 10_011;
 /// The problems of one node that are kept.
 pub const MAX_PROBLEMS: usize = 64;
 /// The nodes and problems of one message together.

@@ -7,7 +7,7 @@ use crate::error::{DecodeError, EncodeError};
 use crate::message::{Message, Request};
 use crate::reader::Reader;
 use crate::writer::Writer;
-use crate::{ApiKey, RequestHeader, ResponseHeader};
+use crate::{Api, ApiKey, RequestHeader, ResponseHeader};
 
 /// The bytes of the length in front of a frame.
 pub const LENGTH_SIZE: usize = 4;
@@ -33,7 +33,7 @@ pub fn frame_length(prefix: [u8; LENGTH_SIZE]) -> Result<usize, DecodeError> {
 /// A whole response, its length in front. `version` is that of the request.
 pub fn response_frame<M: Message>(
     correlation_id: i32,
-    api: ApiKey,
+    api: impl Into<Api>,
     version: i16,
     response: &M,
 ) -> Result<Encoded, EncodeError> {
@@ -44,14 +44,14 @@ pub fn response_frame<M: Message>(
 pub fn response_frame_within<M: Message>(
     limit: usize,
     correlation_id: i32,
-    api: ApiKey,
+    api: impl Into<Api>,
     version: i16,
     response: &M,
 ) -> Result<Encoded, EncodeError> {
     let mut writer = Writer::with_capacity(TYPICAL_SIZE).limited_to(limit);
     writer.reserve_length();
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
-    header.encode(&mut writer, api.response_header_version(version))?;
+    header.encode(&mut writer, api.into().response_header_version(version))?;
     response.encode(&mut writer, version)?;
     writer.fill_length()?;
     Ok(writer.into_encoded())
@@ -73,7 +73,7 @@ pub fn request_frame<R: Request>(
         client_id: client_id.map(Into::into),
         ..RequestHeader::default()
     };
-    header.encode(&mut writer, R::API.request_header_version(version))?;
+    header.encode(&mut writer, Api::of::<R>().request_header_version(version))?;
     request.encode(&mut writer, version)?;
     writer.fill_length()?;
     Ok(writer.into_encoded())
@@ -82,11 +82,11 @@ pub fn request_frame<R: Request>(
 /// The header at the beginning of a request's frame (its length already taken off); the reader is left at the body.
 ///
 /// The version is not checked: an ApiVersions request of a version to come must still be answered.
-pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Reader), DecodeError> {
+pub fn split_request(frame: Bytes) -> Result<(Api, RequestHeader, Reader), DecodeError> {
     let [key @ .., version_high, version_low] = *frame.first_chunk::<4>().ok_or(DecodeError::Truncated)?;
     let code = i16::from_be_bytes(key);
     let version = i16::from_be_bytes([version_high, version_low]);
-    let api = ApiKey::of_request(code).ok_or(DecodeError::UnknownApi(code))?;
+    let api = Api::from_code(code).ok_or(DecodeError::UnknownApi(code))?;
     let mut reader = Reader::new(frame);
     reader.limit_elements(MOST_HEADER_TAGS);
     let header = RequestHeader::decode(&mut reader, api.request_header_version(version))?;
@@ -94,10 +94,17 @@ pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Rea
     Ok((api, header, reader))
 }
 
+/// The same as [`split_request`], with the [`Request::API`] of the request.
+pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Reader), DecodeError> {
+    let (api, header, body) = split_request(frame)?;
+    let key = ApiKey::of_request(api.code()).ok_or(DecodeError::UnknownApi(api.code()))?;
+    Ok((key, header, body))
+}
+
 /// The correlation id and the body of a response's frame (its length already taken off).
-pub fn decode_response<M: Message>(frame: Bytes, api: ApiKey, version: i16) -> Result<(i32, M), DecodeError> {
+pub fn decode_response<M: Message>(frame: Bytes, api: impl Into<Api>, version: i16) -> Result<(i32, M), DecodeError> {
     let mut reader = Reader::new(frame);
-    let header = ResponseHeader::decode(&mut reader, api.response_header_version(version))?;
+    let header = ResponseHeader::decode(&mut reader, api.into().response_header_version(version))?;
     let response = M::decode(&mut reader, version)?;
     reader.finish()?;
     Ok((header.correlation_id, response))

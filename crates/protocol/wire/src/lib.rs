@@ -21,9 +21,10 @@ mod reader;
 mod records;
 #[cfg(any(test, feature = "arbitrary"))]
 mod sampler;
-mod tags;
+pub mod tags;
 #[cfg(test)]
 mod tests;
+mod unknown_tags;
 mod value;
 mod writer;
 
@@ -36,7 +37,8 @@ pub use reader::{MAX_TEXT_LENGTH, Reader};
 pub use records::Records;
 #[cfg(any(test, feature = "arbitrary"))]
 pub use sampler::{Sample, Sampler};
-pub use tags::{CLIENT_METRICS_TAG, LOG_ALERTS_TAG, UnknownTags};
+pub use tags::{CLIENT_METRICS_TAG, LOG_ALERTS_TAG};
+pub use unknown_tags::UnknownTags;
 pub use value::{TaggedStruct, Value, Writable};
 pub use writer::{COPY_LIMIT, KnownTag, Writer};
 

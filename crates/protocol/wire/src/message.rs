@@ -77,7 +77,7 @@ pub trait Message: Value + Default + Clone + PartialEq + Debug + Send + Sync + '
 pub trait Request: Message {
     /// The answer.
     type Response: Message;
-    /// The number of the API.
+    /// The API, or a stand-in if `ApiKey` lacks it. [`Api::of`](crate::Api::of) is always exact.
     const API: ApiKey;
     /// The number on the wire. It differs from that of `API` for a request without a variant of its own.
     const CODE: i16 = Self::API.code();

@@ -1,5 +1,6 @@
 //! The tagged fields in which Vltava's mirror messages travel.
 
+use crate::tags::{MIRROR_REQUEST_TAG, MIRROR_TASK_TAG, MIRROR_UPDATE_TAG};
 use crate::{DecodeError, Message, Reader, UnknownTags};
 use crate::{MirrorReport, MirrorRequest, MirrorResponse, MirrorTask, MirrorUpdate};
 
@@ -32,23 +33,23 @@ pub trait Tagged: Message {
 }
 
 impl Tagged for MirrorRequest {
-    const TAG: u32 = 10140;
+    const TAG: u32 = MIRROR_REQUEST_TAG;
     // It is decoded before it is authorized.
     const MAX_ELEMENTS: usize = 1_000;
 }
 
 impl Tagged for MirrorResponse {
-    const TAG: u32 = 10140;
+    const TAG: u32 = MIRROR_REQUEST_TAG;
 }
 
 impl Tagged for MirrorTask {
-    const TAG: u32 = 10141;
+    const TAG: u32 = MIRROR_TASK_TAG;
 }
 
 impl Tagged for MirrorReport {
-    const TAG: u32 = 10141;
+    const TAG: u32 = MIRROR_TASK_TAG;
 }
 
 impl Tagged for MirrorUpdate {
-    const TAG: u32 = 10142;
+    const TAG: u32 = MIRROR_UPDATE_TAG;
 }

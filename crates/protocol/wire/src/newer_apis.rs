@@ -1,11 +1,11 @@
 //! The APIs that are newer than the enums `ApiKey` and `ErrorCode`.
 //!
-//! The client exposes both enums, and they are exhaustive, so a new variant would break its users. Each request is
-//! classified as an older API with the same versions, headers and listeners. [`Request::CODE`] and the request header
-//! have its own number.
+//! The client exposes both enums, and they are exhaustive, so a new variant would break its users. [`Request::API`]
+//! needs an `ApiKey`, so each newer request names a stand-in. It appears only in the client's errors and in the
+//! functions that return an `ApiKey`. Versions, headers, routing and names come from [`Api`], which is complete.
 
 use crate::{
-    ApiKey, Request, StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    Api, ApiKey, Request, StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
 
@@ -44,10 +44,6 @@ impl ApiKey {
 
     /// Kafka's name of the request with this number.
     pub fn request_name(code: i16) -> Option<&'static str> {
-        match code {
-            StreamsGroupTopologyDescriptionUpdateRequest::CODE => Some("StreamsGroupTopologyDescriptionUpdate"),
-            UnregisterControllerRequest::CODE => Some("UnregisterController"),
-            _ => ApiKey::from_code(code).map(ApiKey::name),
-        }
+        Api::from_code(code).map(Api::name)
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use types::Str;
 
 use crate::error::DecodeError;
-use crate::tags::UnknownTags;
+use crate::unknown_tags::UnknownTags;
 use crate::value::Value;
 
 /// The longest text that Kafka reads or writes.

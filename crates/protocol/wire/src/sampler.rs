@@ -4,7 +4,7 @@ use bytes::Bytes;
 use types::{Str, Uuid};
 
 use crate::records::Records;
-use crate::tags::UnknownTags;
+use crate::unknown_tags::UnknownTags;
 
 /// The longest made-up array.
 const MAX_COUNT: u64 = 3;

@@ -10,7 +10,7 @@ use crate::encoded::{Encoded, Piece};
 use crate::error::EncodeError;
 use crate::reader::MAX_TEXT_LENGTH;
 use crate::records::Records;
-use crate::tags::UnknownTags;
+use crate::unknown_tags::UnknownTags;
 use crate::value::{Value, Writable};
 
 /// Records longer than this are not copied.
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn known_and_unknown_tags_are_written_in_order() {
         let mut unknown = UnknownTags::default();
-        for tag in [0, 2, 200] {
+        for tag in [200, 0, 2] {
             unknown.push(tag, Bytes::from_static(b"x"));
         }
         let mut writer = Writer::new();

@@ -12,7 +12,7 @@ use replicas::metrics::Traffic;
 use replicas::peers::SOFTWARE_NAME;
 use replicas::quotas::Place;
 use security::{Operation, Resource};
-use wire::ApiKey;
+use wire::Api;
 
 use crate::api;
 use crate::authentication::{Authentication, Door, Heard};
@@ -88,7 +88,7 @@ impl Service for Router {
             return self.bare_token(session, &frame, started);
         }
         let bytes = frame.len();
-        let (api, header, body) = match wire::frame::decode_request_header(frame) {
+        let (api, header, body) = match wire::frame::split_request(frame) {
             Ok(decoded) => decoded,
             Err(error) => {
                 static LINE: Seldom = Seldom::new();
@@ -115,7 +115,7 @@ impl Service for Router {
             return Box::pin(std::future::ready(Answer::Close));
         }
         let mut context = Context::new(self.node.local(), session.clone(), api, header, bytes, started);
-        if api != ApiKey::Produce {
+        if api != Api::Produce {
             // What was sent before must be visible to it.
             session.settle();
             // A request that waits must not hold the whole buffer that it came in.
@@ -124,7 +124,7 @@ impl Service for Router {
         match api::row(api).filter(|row| row.is_served_on(self.for_controllers)) {
             Some(row) if api.stable_versions().contains(&version) => row.call(context, body),
             // A client from the future must learn what we speak (KIP-511).
-            Some(_) if api == ApiKey::ApiVersions => {
+            Some(_) if api == Api::ApiVersions => {
                 let answer = context.finish().answer(api::cluster::api_versions::unsupported(&context));
                 Box::pin(std::future::ready(answer))
             }
@@ -217,10 +217,10 @@ impl Router {
 const SESSION_ENDED: &str = "the SASL session has expired";
 
 /// Why this API may not be asked for now, if it may not.
-fn not_now(authentication: &Authentication, api: ApiKey, now: Duration) -> Option<&'static str> {
-    let authenticates = matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::ApiVersions);
+fn not_now(authentication: &Authentication, api: Api, now: Duration) -> Option<&'static str> {
+    let authenticates = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::ApiVersions);
     if !authentication.is_open() {
         return (!authenticates).then_some("request received before authentication");
     }
-    (api != ApiKey::SaslHandshake && authentication.has_expired(now)).then_some(SESSION_ENDED)
+    (api != Api::SaslHandshake && authentication.has_expired(now)).then_some(SESSION_ENDED)
 }

@@ -13,7 +13,7 @@ use replicas::peers::Address;
 use tasks::Alarm;
 use tokio::time::Instant;
 use types::{LeaderEpoch, NO_EPOCH, Offset};
-use wire::{ApiKey, FetchRequest, fetch_request, fetch_response};
+use wire::{Api, FetchRequest, fetch_request, fetch_response};
 
 use super::assign::leader_of;
 use super::copy::{Assigned, Stop, missed_tombstones};
@@ -287,7 +287,7 @@ impl<'a> Logs<'a> {
             ..Default::default()
         };
         let (mut connection, failure) = (self.source.connect(&address).await?, |it| source::failure(&address, &it));
-        let version = connection.version(ApiKey::Fetch).map_err(failure)?.min(FETCH_VERSION);
+        let version = connection.version(Api::Fetch).map_err(failure)?.min(FETCH_VERSION);
         let response = exchange(&mut connection, version, &request, &Alarm::default()).await.map_err(failure)?;
         self.source.release(&address, connection);
         source::check(response.error_code, "Read on the topic")?;

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use types::{ErrorCode, NO_EPOCH, Str, Uuid};
 use wire::fetch_request::{ForgottenTopicsData, Partition, Topic};
-use wire::{ApiKey, FetchRequest, FetchResponse, Records, fetch_response};
+use wire::{Api, FetchRequest, FetchResponse, Records, fetch_response};
 
 use super::copy::{Assigned, Cursor, Round, Stop};
 use super::settings::MirrorSettings;
@@ -111,7 +111,7 @@ impl Fetcher {
     async fn keep_fetching(&mut self) -> Result<Infallible> {
         self.read_tombstone_retention().await?;
         let (mut connection, alarm) = (self.source.connect(&self.address).await?, Alarm::default());
-        let newest = connection.version(ApiKey::Fetch).map_err(|error| source::failure(&self.address, &error))?;
+        let newest = connection.version(Api::Fetch).map_err(|error| source::failure(&self.address, &error))?;
         let version = if self.names.contains_key(&Uuid::ZERO) { newest.min(TOPIC_IDS_SINCE - 1) } else { newest };
         self.reset_all();
         let mut responded_at = self.now();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicas::peers::{Address, Connection, PeerError};
 use types::{ErrorCode, Offset, Str};
 use wire::mirror_task::{Commit, Group};
-use wire::{ApiKey, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
+use wire::{Api, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 
 use super::source::{self, REQUEST_TIMEOUT, Source, SourceTopics};
 use super::{Key, Result};
@@ -127,7 +127,7 @@ async fn fetch(
     ids: &[Str],
     is_final: bool,
 ) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
-    let (version, mut responses) = (connection.version(ApiKey::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
+    let (version, mut responses) = (connection.version(Api::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
     let require_stable = is_final && version == OFFSET_FETCH_VERSION;
     for id in ids {
         let request = OffsetFetchRequest { group_id: id.clone(), topics: None, require_stable, ..Default::default() };

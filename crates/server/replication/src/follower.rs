@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::{LeaderEpoch, Offset};
+use types::{Backoff, LeaderEpoch, Offset};
 
 /// The backoff after a partition's first error. It doubles with each further error.
 const FIRST_BACKOFF: Duration = Duration::from_millis(5);
@@ -82,9 +82,10 @@ impl<K: Clone + Ord> FetchSession<K> {
     /// Leaves a partition out after an error, for at most `max_backoff`. Returns the number of errors in a row.
     pub fn delay(&mut self, key: &K, position: Position, max_backoff: Duration, now: Duration) -> u32 {
         let Some(entry) = self.partitions.get_mut(key) else { return 0 };
-        let backoff = (FIRST_BACKOFF * (1 << entry.errors.min(16))).min(max_backoff);
         *entry = Entry { position, errors: entry.errors.saturating_add(1) };
-        self.delayed.insert(key.clone(), now + backoff);
+        // Without jitter, the partitions that failed in one response return in one request.
+        let delay = Backoff::new(FIRST_BACKOFF, max_backoff).exact_delay(entry.errors);
+        self.delayed.insert(key.clone(), now + delay);
         self.changed.remove(key);
         self.forgotten.insert(key.clone());
         entry.errors

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
 use types::{LeaderEpoch, NO_EPOCH, Offset, TimestampMs, Uuid};
 use wire::UnknownTags;
+use wire::tags::{SEGMENT_IF_UNFINISHED_TAG, SEGMENT_LEADER_EPOCH_TAG, SEGMENT_METADATA_OFFSET_TAG};
 
 use crate::events::{self, COPY_FINISHED, DELETE_FINISHED, DELETE_STARTED};
 use crate::{Chain, Event, PartitionId, PartitionKey, Segment};
@@ -77,7 +78,7 @@ impl Catalog {
         partition.note_leader(&record.unknown_tags);
         partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
         partition.created_by =
-            partition.created_by.max(events::tagged(&record.unknown_tags, events::METADATA_OFFSET_TAG));
+            partition.created_by.max(events::tagged(&record.unknown_tags, SEGMENT_METADATA_OFFSET_TAG));
         partition.copied_ms = partition.copied_ms.max(record.event_timestamp_ms);
         partition.segments.entry(segment.id).or_insert_with(|| (Arc::new(segment), State::Copying));
         Some(partition)
@@ -87,7 +88,7 @@ impl Catalog {
         let (id, named) = (record.remote_log_segment_id.id, &record.remote_log_segment_id.topic_id_partition);
         let partition = self.partitions.get_mut(&(named.id, named.partition))?;
         partition.note_leader(&record.unknown_tags);
-        let is_conditional = events::tagged(&record.unknown_tags, events::IF_UNFINISHED_TAG).is_some();
+        let is_conditional = events::tagged(&record.unknown_tags, SEGMENT_IF_UNFINISHED_TAG).is_some();
         let (segment, state) = partition.segments.get_mut(&id)?;
         match (*state, record.remote_log_segment_state) {
             (State::Copying, COPY_FINISHED) => {
@@ -117,7 +118,7 @@ impl Catalog {
 
 impl PartitionCatalog {
     fn note_leader(&mut self, tags: &UnknownTags) {
-        let epoch = events::tagged(tags, events::LEADER_EPOCH_TAG).and_then(|epoch| epoch.try_into().ok());
+        let epoch = events::tagged(tags, SEGMENT_LEADER_EPOCH_TAG).and_then(|epoch| epoch.try_into().ok());
         self.leader_epoch = self.leader_epoch.max(epoch.unwrap_or(NO_EPOCH));
     }
 

@@ -4,6 +4,10 @@ use bytes::Bytes;
 use records::remote_log_segment_metadata_record::SegmentLeaderEpoch;
 use records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use wire::tags::{
+    SEGMENT_CLEANED_TO_TAG, SEGMENT_GENERATION_TAG, SEGMENT_IF_UNFINISHED_TAG, SEGMENT_LEADER_EPOCH_TAG,
+    SEGMENT_METADATA_OFFSET_TAG,
+};
 use wire::{Reader, UnknownTags, Writer};
 
 use crate::{PartitionId, Segment};
@@ -12,14 +16,6 @@ pub(crate) const COPY_STARTED: i8 = 0;
 pub(crate) const COPY_FINISHED: i8 = 1;
 pub(crate) const DELETE_STARTED: i8 = 2;
 pub(crate) const DELETE_FINISHED: i8 = 3;
-
-// Each of these tagged fields holds an int64.
-pub(crate) const LEADER_EPOCH_TAG: u32 = 10100;
-pub(crate) const METADATA_OFFSET_TAG: u32 = 10101;
-const GENERATION_TAG: u32 = 10102;
-const CLEANED_TO_TAG: u32 = 10103;
-/// The deletion applies only if the copy has not finished.
-pub(crate) const IF_UNFINISHED_TAG: u32 = 10104;
 
 /// A step in the life of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +50,7 @@ impl Author {
     /// The record of an event.
     pub fn record(&self, partition: &PartitionId, segment: &Segment, event: Event) -> RemoteLogRecord {
         let mut unknown_tags = UnknownTags::default();
-        push(&mut unknown_tags, LEADER_EPOCH_TAG, self.leader_epoch.into());
+        push(&mut unknown_tags, SEGMENT_LEADER_EPOCH_TAG, self.leader_epoch.into());
         let state = match event {
             Event::CopyStarted => return self.started(partition, segment, unknown_tags),
             Event::CopyFinished => COPY_FINISHED,
@@ -62,7 +58,7 @@ impl Author {
             Event::DeleteFinished => DELETE_FINISHED,
         };
         if event == Event::CopyAborted {
-            push(&mut unknown_tags, IF_UNFINISHED_TAG, 1);
+            push(&mut unknown_tags, SEGMENT_IF_UNFINISHED_TAG, 1);
         }
         let mut record = RemoteLogSegmentMetadataUpdateRecord {
             broker_id: self.broker,
@@ -79,11 +75,11 @@ impl Author {
 
     fn started(&self, partition: &PartitionId, segment: &Segment, mut unknown_tags: UnknownTags) -> RemoteLogRecord {
         if self.metadata_offset >= 0 {
-            push(&mut unknown_tags, METADATA_OFFSET_TAG, self.metadata_offset);
+            push(&mut unknown_tags, SEGMENT_METADATA_OFFSET_TAG, self.metadata_offset);
         }
         if segment.generation > 0 {
-            push(&mut unknown_tags, GENERATION_TAG, segment.generation as i64);
-            push(&mut unknown_tags, CLEANED_TO_TAG, segment.cleaned_to);
+            push(&mut unknown_tags, SEGMENT_GENERATION_TAG, segment.generation as i64);
+            push(&mut unknown_tags, SEGMENT_CLEANED_TO_TAG, segment.cleaned_to);
         }
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };
         let mut record = RemoteLogSegmentMetadataRecord {
@@ -128,8 +124,8 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Segm
         max_timestamp: record.max_timestamp_ms,
         epochs,
         has_aborted: !record.txn_index_empty,
-        generation: tagged(&record.unknown_tags, GENERATION_TAG).unwrap_or(0).try_into().ok()?,
-        cleaned_to: tagged(&record.unknown_tags, CLEANED_TO_TAG).unwrap_or(0),
+        generation: tagged(&record.unknown_tags, SEGMENT_GENERATION_TAG).unwrap_or(0).try_into().ok()?,
+        cleaned_to: tagged(&record.unknown_tags, SEGMENT_CLEANED_TO_TAG).unwrap_or(0),
         location: record.custom_metadata.as_ref().and_then(location_of),
     };
     segment.is_valid().then_some(segment)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::service::http::KEYS;
 use security::sasl::Mechanism;
 use vltava_client::{Admin, AdminConfig, ClientConfig, SecurityProtocol};
 use vltava_http::{Access, ConfigError, OpenAccess, Properties, ServerConfig};
@@ -19,31 +20,11 @@ const LOGIN_MECHANISM: &str = "http.authentication.sasl.mechanism";
 const LOGIN_CACHE: &str = "http.authentication.cache.ms";
 const ACL_REFRESH: &str = "http.authorization.refresh.ms";
 
-const DEFAULT_LOGIN_CACHE: Duration = Duration::from_secs(30);
-const DEFAULT_ACL_REFRESH: Duration = Duration::from_secs(2);
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether [`HttpSettings`] reads this key. A service uses it to report unknown keys.
 pub fn is_http_key(key: &str) -> bool {
-    const KEYS: &[&str] = &[
-        AUTHENTICATION,
-        LOGIN_SERVERS,
-        LOGIN_PROTOCOL,
-        LOGIN_MECHANISM,
-        LOGIN_CACHE,
-        ACL_REFRESH,
-        "access.control.allow.origin",
-        "allow.everyone.if.no.acl.found",
-        "authentication.method",
-        "http.allowed.hosts",
-        "http.idle.timeout.ms",
-        "http.max.connections",
-        "http.max.request.bytes",
-        "listeners",
-        "sasl.oauthbearer.sub.claim.name",
-        "super.users",
-    ];
-    KEYS.contains(&key) || key.starts_with("ssl.") || key.starts_with("listeners.https.")
+    KEYS.contains(key)
 }
 
 /// The HTTP server of a service, its access control and its client for peers.
@@ -117,12 +98,16 @@ fn get<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
     properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
+fn get_or_default<'a>(properties: &'a Properties, key: &str) -> &'a str {
+    get(properties, key).or_else(|| KEYS.row(key).default_text()).unwrap_or_default()
+}
+
 fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
     ConfigError(format!("`{key}` cannot be `{value}`: expected {expected}"))
 }
 
 fn requires_authentication(properties: &Properties, cluster: &ClientConfig) -> Result<bool, ConfigError> {
-    match get(properties, AUTHENTICATION).unwrap_or("auto").to_ascii_lowercase().as_str() {
+    match get_or_default(properties, AUTHENTICATION).to_ascii_lowercase().as_str() {
         "required" => return Ok(true),
         "none" => return Ok(false),
         "auto" => {}
@@ -155,18 +140,16 @@ fn authentication(
              listener, use an https listener with `ssl.client.auth`, or set `{AUTHENTICATION}=none`"
         )));
     }
-    let duration = |key, default| match get(properties, key) {
-        None => Ok(default),
-        Some(text) => match text.parse::<u32>() {
-            Ok(millis) => Ok(Duration::from_millis(millis.into())),
-            Err(_) => Err(invalid(key, text, "a number of milliseconds")),
-        },
+    let duration = |key| {
+        let text = get_or_default(properties, key);
+        let millis: u32 = text.parse().map_err(|_| invalid(key, text, "a number of milliseconds"))?;
+        Ok::<_, ConfigError>(Duration::from_millis(millis.into()))
     };
     Ok(Authentication {
         cluster: cluster.clone(),
         login,
-        login_cache: duration(LOGIN_CACHE, DEFAULT_LOGIN_CACHE)?,
-        acl_refresh: duration(ACL_REFRESH, DEFAULT_ACL_REFRESH)?,
+        login_cache: duration(LOGIN_CACHE)?,
+        acl_refresh: duration(ACL_REFRESH)?,
         fallback: BrokerSettings::default().overlaid(&|key| get(properties, key)).map_err(ConfigError)?,
     })
 }

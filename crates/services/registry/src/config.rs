@@ -3,29 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ::config::service::registry::KEYS;
 use access::{HttpSettings, is_http_key};
 use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 use vltava_http::{ConfigError, Listener, Properties};
 
 use crate::decide::Defaults;
 use crate::model::Level;
-
-const DEFAULT_LISTENER: &str = "http://localhost:8081";
-const DEFAULT_BOOTSTRAP_SERVERS: &str = "localhost:9092";
-const DEFAULT_LOAD_TIMEOUT_MS: u32 = 60_000;
-
-/// Keys that are common in Confluent's files and have no counterpart here.
-const WITHOUT_EFFECT: &[&str] = &[
-    "access.control.allow.headers",
-    "access.control.allow.methods",
-    "authentication.realm",
-    "authentication.roles",
-    "debug",
-    "kafkastore.group.id",
-    "kafkastore.timeout.ms",
-    "kafkastore.write.max.retries",
-    "metadata.encoder.secret",
-];
 
 /// The settings of a registry.
 #[derive(Clone, Debug)]
@@ -75,66 +59,69 @@ impl RegistryConfig {
 
 fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), ConfigError> {
     let mut keys = Keys(properties.clone());
-    keys.0.retain(|key, _| !WITHOUT_EFFECT.contains(&key.as_str()) && !is_http_key(key));
-    let topic = keys.text(&["kafkastore.topic"]).unwrap_or_else(|| "_schemas".to_owned());
+    keys.0.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
+    let topic = keys.text("kafkastore.topic").unwrap_or_default();
     let levels = "NONE, BACKWARD, FORWARD, FULL, or one of the last three with _TRANSITIVE";
-    let level = keys.parsed(&["schema.compatibility.level", "avro.compatibility.level"], levels, Level::parse)?;
-    let protocol = ["inter.instance.protocol", "schema.registry.inter.instance.protocol"];
+    let level = keys.value("schema.compatibility.level", levels, Level::parse)?;
     let is_https = |text: &str| ["http", "https"].iter().position(|it| it.eq_ignore_ascii_case(text)).map(|it| it == 1);
-    let advertises_https = keys.parsed(&protocol, "http or https", is_https)?;
+    let advertises_https = keys.optional("inter.instance.protocol", "http or https", is_https)?;
     let factor = |text: &str| text.parse().ok().filter(|factor| *factor > 0);
-    let replication_factor = keys.parsed(&["kafkastore.topic.replication.factor"], "a positive number", factor)?;
-    let load_timeout = keys.parsed(&["kafkastore.init.timeout.ms"], "milliseconds", |text| text.parse().ok())?;
-    let skips_topic_validation = keys.flag(&["kafkastore.topic.skip.validation"])?.unwrap_or(false);
-    let transactional_id = keys.text(&["kafkastore.transactional.id"]);
+    let replication_factor = keys.value("kafkastore.topic.replication.factor", "a positive number", factor)?;
+    let load_timeout: u32 = keys.value("kafkastore.init.timeout.ms", "milliseconds", |text| text.parse().ok())?;
+    let skips_topic_validation = keys.flag("kafkastore.topic.skip.validation")?;
+    let transactional_id = keys.text("kafkastore.transactional.id");
     let topic_configs = keys.with_prefix("kafkastore.topic.config.");
     let (client, mut warnings) = keys.client()?;
     let config = RegistryConfig {
-        http: HttpSettings::from_properties(properties, DEFAULT_LISTENER, &client)?,
+        http: HttpSettings::from_properties(properties, default("listeners"), &client)?,
         client,
-        replication_factor: replication_factor.unwrap_or(3),
+        replication_factor,
         topic_configs,
         skips_topic_validation,
         transactional_id: transactional_id.unwrap_or_else(|| format!("schema-registry-{topic}")),
         topic,
-        load_timeout: Duration::from_millis(load_timeout.unwrap_or(DEFAULT_LOAD_TIMEOUT_MS).into()),
-        cluster_name: keys.text(&["schema.registry.group.id"]).unwrap_or_else(|| "schema-registry".to_owned()),
-        is_writer_eligible: keys.flag(&["leader.eligibility", "master.eligibility"])?.unwrap_or(true),
-        defaults: Defaults {
-            level: level.unwrap_or(Level::Backward),
-            is_mode_mutable: keys.flag(&["mode.mutability"])?.unwrap_or(true),
-        },
-        host_name: keys.text(&["host.name"]),
+        load_timeout: Duration::from_millis(load_timeout.into()),
+        cluster_name: keys.text("schema.registry.group.id").unwrap_or_default(),
+        is_writer_eligible: keys.flag("leader.eligibility")?,
+        defaults: Defaults { level, is_mode_mutable: keys.flag("mode.mutability")? },
+        host_name: keys.text("host.name"),
         advertises_https,
     };
     warnings.extend(keys.0.keys().map(|key| format!("the key `{key}` is unknown or not supported, and is ignored")));
     Ok((config, warnings))
 }
 
+fn default(name: &str) -> &'static str {
+    KEYS.row(name).default_text().unwrap_or_default()
+}
+
 /// The keys that have not been read yet.
 struct Keys(Properties);
 
 impl Keys {
-    /// Takes a key and its older names. The first that has a value counts.
-    fn text(&mut self, names: &[&str]) -> Option<String> {
-        let values: Vec<String> = names.iter().filter_map(|name| self.0.remove(*name)).collect();
-        values.into_iter().find(|value| !value.is_empty())
+    /// Takes a key and its older names. The first that has a value counts, and then the default of the key's row.
+    fn text(&mut self, name: &str) -> Option<String> {
+        let row = KEYS.row(name);
+        let values: Vec<String> = row.names().filter_map(|name| self.0.remove(name)).collect();
+        values.into_iter().find(|value| !value.is_empty()).or_else(|| row.default_text().map(str::to_owned))
     }
 
-    fn parsed<T>(
+    fn optional<T>(
         &mut self,
-        names: &[&str],
+        name: &str,
         expected: &str,
         parse: fn(&str) -> Option<T>,
     ) -> Result<Option<T>, ConfigError> {
-        let Some(text) = self.text(names) else { return Ok(None) };
-        parse(&text)
-            .map(Some)
-            .ok_or_else(|| ConfigError(format!("`{}` cannot be `{text}`: expected {expected}", names[0])))
+        let Some(text) = self.text(name) else { return Ok(None) };
+        parse(&text).map(Some).ok_or_else(|| ConfigError(format!("`{name}` cannot be `{text}`: expected {expected}")))
     }
 
-    fn flag(&mut self, names: &[&str]) -> Result<Option<bool>, ConfigError> {
-        self.parsed(names, "true or false", |text| text.to_ascii_lowercase().parse().ok())
+    fn value<T>(&mut self, name: &str, expected: &str, parse: fn(&str) -> Option<T>) -> Result<T, ConfigError> {
+        self.optional(name, expected, parse)?.ok_or_else(|| ConfigError(format!("`{name}` is required")))
+    }
+
+    fn flag(&mut self, name: &str) -> Result<bool, ConfigError> {
+        self.value(name, "true or false", |text| text.to_ascii_lowercase().parse().ok())
     }
 
     fn with_prefix(&mut self, prefix: &str) -> Properties {
@@ -149,8 +136,10 @@ impl Keys {
             let text = "`kafkastore.connection.url` names ZooKeeper: set `kafkastore.bootstrap.servers` instead";
             return Err(ConfigError(text.to_owned()));
         }
-        pairs.entry("bootstrap.servers".to_owned()).or_insert_with(|| DEFAULT_BOOTSTRAP_SERVERS.to_owned());
-        pairs.entry("client.id".to_owned()).or_insert_with(|| "schema-registry".to_owned());
+        pairs
+            .entry("bootstrap.servers".to_owned())
+            .or_insert_with(|| default("kafkastore.bootstrap.servers").to_owned());
+        pairs.entry("client.id".to_owned()).or_insert_with(|| default("kafkastore.client.id").to_owned());
         let parsed =
             AdminConfig::from_properties(pairs).map_err(|error| ConfigError(format!("`kafkastore.*`: {error}")));
         let (admin, warnings) = parsed?;
@@ -178,6 +167,16 @@ mod tests {
         assert_eq!(config.advertised_url(&config.http.server.listeners), "http://registry-1:8081");
         assert_eq!((config.topic.as_str(), config.defaults.level), ("schemas", Level::FullTransitive));
         assert_eq!(warnings, ["the key `resource.extension.class` is unknown or not supported, and is ignored"]);
+    }
+
+    #[test]
+    fn every_row_is_read_and_has_its_default() {
+        let (config, _) = RegistryConfig::from_properties([("debug", "false")]).unwrap();
+        assert_eq!(config.transactional_id, "schema-registry-_schemas");
+        assert_eq!((config.replication_factor, config.load_timeout.as_secs()), (3, 60));
+        assert_eq!((config.defaults.level, config.is_writer_eligible), (Level::Backward, true));
+        let (_, warnings) = RegistryConfig::from_properties(KEYS.defaults()).unwrap();
+        assert_eq!(warnings, [""; 0]);
     }
 
     #[test]

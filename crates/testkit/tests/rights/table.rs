@@ -10,7 +10,7 @@ use types::ErrorCode::{
     self, ClusterAuthorizationFailed, DelegationTokenAuthorizationFailed, GroupAuthorizationFailed,
     TopicAuthorizationFailed, TransactionalIdAuthorizationFailed,
 };
-use wire::ApiKey;
+use wire::Api;
 
 use super::question::Question;
 use super::requests::{access, cluster, configs, groups, records, share_groups, share_records, topics, transactions};
@@ -18,7 +18,7 @@ use super::things::Things;
 
 /// A request, and the rights that it takes.
 pub struct Row {
-    pub api: ApiKey,
+    pub api: Api,
     pub name: &'static str,
     pub request: fn(&Things) -> Question,
     pub needs: &'static [Need],
@@ -55,7 +55,7 @@ macro_rules! rows {
     })*) => {
         /// Every request and what it takes.
         pub const ROWS: &[Row] = &[$(Row {
-            api: ApiKey::$api,
+            api: Api::$api,
             name: concat!(stringify!($family), "::", stringify!($request)),
             request: $family::$request,
             needs: &[$(Need { right: ($operation, $on), or: &[$(($or, $other)),*], denied: $denied }),*],
@@ -352,11 +352,10 @@ rows! {
     UnregisterBroker (cluster::unregister_broker) {
         Alter Cluster => Refused(1, ClusterAuthorizationFailed),
     }
-    // These two have no `ApiKey` of their own.
-    UnregisterBroker (cluster::unregister_controller) {
+    UnregisterController (cluster::unregister_controller) {
         Alter Cluster => Refused(1, ClusterAuthorizationFailed),
     }
-    DeleteShareGroupOffsets (groups::streams_topology_update) {
+    StreamsGroupTopologyDescriptionUpdate (groups::streams_topology_update) {
         Read Group => Refused(1, GroupAuthorizationFailed),
     }
 
@@ -390,17 +389,17 @@ rows! {
 }
 
 /// Served APIs that take no right, and why.
-pub const WITHOUT_RIGHTS: &[(ApiKey, &str)] = &[
-    (ApiKey::ApiVersions, "comes before it is known who asks"),
-    (ApiKey::SaslHandshake, "comes before it is known who asks"),
-    (ApiKey::SaslAuthenticate, "comes before it is known who asks"),
-    (ApiKey::DescribeCluster, "everybody must find the brokers; what may be done to the cluster has a test of its own"),
+pub const WITHOUT_RIGHTS: &[(Api, &str)] = &[
+    (Api::ApiVersions, "comes before it is known who asks"),
+    (Api::SaslHandshake, "comes before it is known who asks"),
+    (Api::SaslAuthenticate, "comes before it is known who asks"),
+    (Api::DescribeCluster, "everybody must find the brokers; what may be done to the cluster has a test of its own"),
     (
-        ApiKey::RenewDelegationToken,
+        Api::RenewDelegationToken,
         "for a token's owner and its renewers, whatever the rules say (`delegation_tokens.rs`)",
     ),
     (
-        ApiKey::ExpireDelegationToken,
+        Api::ExpireDelegationToken,
         "for a token's owner and its renewers, whatever the rules say (`delegation_tokens.rs`)",
     ),
 ];

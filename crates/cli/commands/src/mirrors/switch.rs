@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use health::finding::some_of;
+use runtime::Random;
 use terminal::exit::Failure;
 use terminal::output::{Report, counted, explain};
 use tokio::time::Instant;
+use types::Backoff;
 use vltava_client::{Admin, AdminError, ErrorCode};
 use wire::mirror_response::{Mirror, Topic};
 use wire::{MirrorRequest, MirrorResponse};
@@ -109,7 +111,8 @@ impl Switch {
 
     async fn repeat(&self, admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
         let deadline = Instant::now() + Duration::from_secs(self.wait.into());
-        let (mut pause, mut next_line) = (FIRST_PAUSE, Instant::now());
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut next_line = Instant::now();
         loop {
             let result = health::mirrors::request(admin, request).await;
             let reason = match &result {
@@ -127,8 +130,7 @@ impl Switch {
                 terminal::note(&line);
                 next_line = Instant::now() + LINE_INTERVAL;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
         }
     }
 }

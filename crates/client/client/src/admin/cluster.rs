@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use types::NodeId;
 use wire::update_features_request::FeatureUpdate as UpdatedFeature;
 use wire::{
-    ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UnregisterControllerResponse,
-    UpdateFeaturesRequest,
+    Api, ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UnregisterControllerResponse, UpdateFeaturesRequest,
 };
 
 use super::collect::CollectMap;
@@ -59,13 +59,13 @@ pub struct NodeApiVersions {
 impl NodeApiVersions {
     /// Kafka's name of an API, where this client knows it.
     pub fn api_name(api: i16) -> Option<&'static str> {
-        ApiKey::request_name(api)
+        Api::from_code(api).map(Api::name)
     }
 
     /// The version of an API that this client would use.
     pub fn usable(&self, api: i16) -> Option<i16> {
         let served = self.versions.get(&api)?;
-        let ours = ApiKey::of_request(api)?.stable_versions();
+        let ours = Api::from_code(api)?.stable_versions();
         let version = (*served.end()).min(*ours.end());
         (version >= *served.start() && ours.contains(&version)).then_some(version)
     }

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use runtime::Random;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use types::Backoff;
 
-use super::backoff::Backoff;
 use crate::connection::{ConnectError, Connection, Dialer, Peer};
 
 /// A node and the connection to it. Cheap to clone.
@@ -155,7 +155,7 @@ impl Broker {
         let config = &shared.dialer.config;
         let setup = Backoff::new(config.connection_setup_timeout, config.connection_setup_timeout_max);
         let began = Instant::now();
-        let outcome = shared.dialer.connect(peer.clone(), setup.pause(failures + 1, &shared.random)).await;
+        let outcome = shared.dialer.connect(peer.clone(), setup.delay(failures + 1, shared.random.next_u64())).await;
         let next = match outcome {
             Ok(connection) => {
                 *shared.failures.lock() = 0;
@@ -170,7 +170,7 @@ impl Broker {
                 };
                 tracing::debug!(%peer, %error, failures, "could not connect");
                 let pause = Backoff::new(config.reconnect_backoff, config.reconnect_backoff_max);
-                State::Failed { error, until: Instant::now() + pause.pause(failures, &shared.random) }
+                State::Failed { error, until: Instant::now() + pause.delay(failures, shared.random.next_u64()) }
             }
         };
         // Where the node has moved meanwhile, this is no connection to it.

@@ -9,7 +9,6 @@
 //! Each client has a [`Cluster`] of its own. Bootstrap addresses are only used to get the first metadata, and again when no
 //! known node answers any more (KIP-899).
 
-mod backoff;
 mod broker;
 mod coordinator;
 mod failover;
@@ -27,9 +26,8 @@ use runtime::Random;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use types::{ErrorCode, NodeId};
+use types::{Backoff, ErrorCode, NodeId};
 
-pub(crate) use backoff::Backoff;
 pub(crate) use broker::Broker;
 pub(crate) use coordinator::{CoordinatorKind, NoCoordinator, refusal_of};
 pub(crate) use metadata::Metadata;
@@ -161,7 +159,7 @@ impl Cluster {
     /// The pause before a request is tried again, after so many failures.
     pub(crate) fn retry_pause(&self, failures: u32) -> Duration {
         let config = self.config();
-        Backoff::new(config.retry_backoff, config.retry_backoff_max).pause(failures, self.random())
+        Backoff::new(config.retry_backoff, config.retry_backoff_max).delay(failures, self.random().next_u64())
     }
 
     /// What is known now.

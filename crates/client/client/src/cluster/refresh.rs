@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use runtime::Random;
 use tokio::time::Instant;
-use types::{ErrorCode, NodeId};
+use types::{Backoff, ErrorCode, NodeId};
 use wire::metadata_request::Topic;
 use wire::metadata_response::{Broker as WireBroker, MetadataResponse};
 use wire::{DescribeClusterRequest, MetadataRequest};
 
-use super::{Backoff, Broker, Interest, NoMetadata, Shared};
+use super::{Broker, Interest, NoMetadata, Shared};
 use crate::config::RecoveryStrategy;
 use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
 use crate::together::Boxed;
@@ -77,7 +77,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
             if progress.untried(&shared).is_none() {
                 // The first pass over the bootstrap addresses counts as one failure.
                 let skipped = progress.tried.len().saturating_sub(1) as u32;
-                let pause = pauses.pause(failures.saturating_sub(skipped), &shared.random);
+                let pause = pauses.delay(failures.saturating_sub(skipped), shared.random.next_u64());
                 // One attempt falls on the end of `bootstrap.connect.timeout.ms`.
                 let left = config.bootstrap_connect_timeout.saturating_sub(first_attempt.elapsed());
                 tokio::time::sleep(if left.is_zero() { pause } else { pause.min(left) }).await;
@@ -104,7 +104,7 @@ impl Distance {
     /// `idle`: for so long nobody had asked. What is asked then has another reason.
     fn after_answer(&mut self, is_news: bool, idle: Duration, random: &Random) -> Duration {
         self.unchanged = if is_news || idle > self.longest { 0 } else { self.unchanged.saturating_add(1) };
-        self.pauses.pause(self.unchanged, random)
+        self.pauses.delay(self.unchanged, random.next_u64())
     }
 }
 

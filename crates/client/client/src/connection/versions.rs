@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use types::Str;
 use wire::api_versions_response::{ApiKey as Row, ApiVersionsResponse};
-use wire::{ApiKey, Request};
+use wire::{Api, ApiKey, Request};
 
 /// The versions that one server speaks.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +43,7 @@ impl Versions {
     /// The newest stable version of this request, no higher than `at_most`, that both sides have.
     pub(crate) fn pick<R: Request>(&self, at_most: i16) -> Option<i16> {
         let (first, last) = *self.apis.get(&R::CODE)?;
-        let ours = R::API.stable_versions();
+        let ours = Api::of::<R>().stable_versions();
         let version = last.min(*ours.end()).min(at_most);
         (version >= first && ours.contains(&version)).then_some(version)
     }

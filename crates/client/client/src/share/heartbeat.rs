@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use types::{ErrorCode, Str};
+use types::{Backoff, ErrorCode, Str};
 use wire::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::{Assignment, LEAVE_TIMEOUT, Member, Topics};
-use crate::cluster::{Backoff, refusal_of};
+use crate::cluster::refusal_of;
 use crate::consumer::ConsumerError;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
 
@@ -88,7 +88,7 @@ impl Heartbeats {
         (self.epoch, self.confirmed, self.failures) = (response.member_epoch, Some(topics), 0);
         self.successes = if is_full { 1 } else { self.successes.saturating_add(1) };
         let interval = Duration::from_millis(response.heartbeat_interval_ms.max(0) as u64).max(FIRST_INTERVAL);
-        Backoff::new(FIRST_INTERVAL, interval).pause(self.successes, self.member.cluster.random()).min(interval)
+        Backoff::new(FIRST_INTERVAL, interval).delay(self.successes, self.member.cluster.random().next_u64())
     }
 
     async fn leave(&mut self) {

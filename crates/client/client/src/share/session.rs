@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
-use types::{ErrorCode, NodeId, Offset, Str, Uuid};
+use types::{Backoff, ErrorCode, NodeId, Offset, Str, Uuid};
 use wire::share_fetch_request::ForgottenTopicsData;
 use wire::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
 
@@ -19,7 +19,7 @@ use super::acknowledgements::{AcknowledgeType, Acknowledgements};
 use super::heartbeat::is_retriable;
 use super::record::{Acquisition, ShareRecord};
 use super::{Member, PartitionId, Partitions, acquired};
-use crate::cluster::{Backoff, Node, Purpose, refusal_of};
+use crate::cluster::{Node, Purpose, refusal_of};
 use crate::connection::{Connection, RequestError};
 use crate::consumer::ConsumerError;
 
@@ -212,7 +212,7 @@ impl Session {
             }
             if records.is_empty() {
                 let backoff = Backoff::new(FIRST_RETRY_PAUSE, cluster.config().retry_backoff);
-                sleep(backoff.pause(self.failures, cluster.random())).await;
+                sleep(backoff.delay(self.failures, cluster.random().next_u64())).await;
             }
         }
         FetchResult { node: self.node, records, error: errors.into_iter().find(|error| !is_retriable(error)) }

@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use runtime::Random;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use types::Backoff;
 use vltava_client::{ClassicMember, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
@@ -133,6 +135,7 @@ impl Member {
 
     /// Returns the reason when the coordinator has removed this member.
     async fn follow_rebalances(&self) -> String {
+        let mut backoff = Backoff::constant(RETRY_DELAY);
         loop {
             self.herder.leader.send_replace(Leader::Unknown);
             match self.rebalance().await {
@@ -142,7 +145,7 @@ impl Member {
                 Err(error) => {
                     let reason = format!("cannot join the group `{}`: {error}", self.herder.config.group());
                     self.herder.health.send_if_modified(|health| health.report(reason));
-                    sleep(RETRY_DELAY).await;
+                    sleep(backoff.next_delay(Random::system().next_u64())).await;
                 }
             }
         }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{Error, ErrorKind, Properties, Result};
+use runtime::Random;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use types::Backoff;
 
 use super::Herder;
 use super::task::JAVA_TASK_KEY;
@@ -74,13 +76,15 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     loop {
         let mut secrets = herder.catalog.masker(config).secrets(config);
         let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
         match generating.await.unwrap_or_else(|_| Err(Error::failed("timed out while dividing the work into tasks"))) {
             Ok((tasks, refresh_interval)) => {
-                (status.trace, status.next_restart_ms, backoff) = (None, None, MIN_BACKOFF);
+                status.trace = None;
+                status.next_restart_ms = None;
+                backoff.reset();
                 herder.report(job, healthy, &status);
                 submit(herder, &job.connector, &tasks).await;
                 let _ = timeout(refresh_interval.unwrap_or(Duration::MAX), keep_stored(herder, &job.connector, &tasks))
@@ -90,13 +94,14 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 let (trace, restarts) = (secrets.scrub(&error.message), error.kind != ErrorKind::Fatal);
                 tracing::error!(connector = job.connector, error = trace, restarts, "the connector has failed");
                 status.trace = Some(trace);
-                status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + backoff.as_millis() as i64);
+                let delay = backoff.next_delay(Random::system().next_u64());
+                status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + delay.as_millis() as i64);
                 herder.report(job, state::FAILED, &status);
                 if !restarts {
                     return;
                 }
-                sleep(backoff).await;
-                (status.restarts, backoff) = (status.restarts + 1, MAX_BACKOFF.min(backoff * 2));
+                sleep(delay).await;
+                status.restarts += 1;
             }
         }
     }
@@ -128,11 +133,12 @@ fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {
 
 /// Returns when the config store has these task configurations.
 async fn submit(herder: &Arc<Herder>, name: &str, tasks: &[Properties]) {
+    let mut backoff = Backoff::constant(SUBMIT_RETRY_DELAY);
     while herder.configs.read(|state| differs(state, name, tasks)) {
         let body = tasks.iter().map(|task| task.clone().into_iter().collect::<Value>()).collect();
         if let Err(error) = herder.on_leader(name, super::Internal::Tasks(body)).await {
             tracing::warn!(connector = name, %error, "cannot store the task configurations; retrying");
-            sleep(SUBMIT_RETRY_DELAY).await;
+            sleep(backoff.next_delay(Random::system().next_u64())).await;
         }
     }
 }

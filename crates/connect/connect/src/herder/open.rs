@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{Error, ErrorKind, Properties, Result};
-use runtime::Clock;
+use runtime::{Clock, Random};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use types::Backoff;
 use vltava_client::{Admin, AdminConfig};
 
 use super::peers::Peers;
@@ -40,11 +41,12 @@ pub(crate) struct Setup {
 /// Waits for the cluster. It fails only for what needs the operator.
 pub(crate) async fn open_with_retries(setup: &Setup) -> Result<Herder> {
     let admin = Admin::new(AdminConfig::new(setup.config.client.clone())).map_err(Error::fatal)?.within(PROBE_TIMEOUT);
+    let mut backoff = Backoff::constant(RETRY_DELAY);
     loop {
         match open(setup, &admin).await {
             Err(error) if error.kind != ErrorKind::Fatal => {
                 setup.health.send_if_modified(|health| health.report(error.message));
-                sleep(RETRY_DELAY).await;
+                sleep(backoff.next_delay(Random::system().next_u64())).await;
             }
             outcome => return outcome,
         }

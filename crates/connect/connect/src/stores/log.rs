@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use connect_api::{ConsumerRecord, Error, ErrorKind, Properties, Result, TopicPartition};
+use runtime::Random;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
+use types::Backoff;
 use vltava_client::{
     Admin, AdminError, ConfigResource, Consumer, ConsumerConfig, DescribeConfigs, ErrorCode, Execution, IsolationLevel,
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError, partition_for_key,
@@ -209,11 +211,12 @@ fn consumer_config(settings: &LogSettings) -> Result<ConsumerConfig> {
 }
 
 async fn until_available<T, F: Future<Output = Result<T>>>(topic: &str, attempt: impl Fn() -> F) -> Result<T> {
+    let mut backoff = Backoff::constant(RETRY_DELAY);
     loop {
         match attempt().await {
             Err(error) if error.kind == ErrorKind::Retriable => {
                 tracing::warn!(topic, %error, "the topic is unavailable; retrying");
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
             }
             outcome => return outcome,
         }
@@ -286,6 +289,7 @@ async fn follow(
     mut apply: Box<dyn FnMut(&ConsumerRecord) + Send>,
 ) {
     let mut waiting: Vec<Read> = Vec::new();
+    let mut backoff = Backoff::constant(RETRY_DELAY);
     loop {
         let timeout = if waiting.is_empty() { IDLE_POLL } else { CATCH_UP_INTERVAL };
         tokio::select! {
@@ -299,7 +303,7 @@ async fn follow(
                             let _ = read.done.send(Err(Error::failed(&error)));
                         }
                     }
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
                 }
             },
         }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use connect_api::{ConsumerRecord, Result};
 use parking_lot::Mutex;
+use runtime::Random;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
+use types::Backoff;
 
 use super::log::{Entry, LogSettings, TopicLog};
 use crate::job::Job;
@@ -158,9 +160,10 @@ impl StatusStore {
     pub(crate) async fn keep_writing(&self) {
         loop {
             self.shared.changed.notified().await;
+            let mut backoff = Backoff::constant(RETRY_DELAY);
             while let Err(error) = self.flush().await {
                 tracing::warn!(%error, "cannot write to the status topic; retrying");
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
             }
         }
     }

@@ -11,8 +11,9 @@ use std::time::Duration;
 use connect_api::{ConsumerRecord, Error, ErrorKind, Record, Result, Value};
 use observe::Seldom;
 use parking_lot::Mutex;
-use runtime::Clock;
+use runtime::{Clock, Random};
 use tokio::time::Instant;
+use types::Backoff;
 use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
 
 use super::control::Control;
@@ -50,7 +51,7 @@ pub(super) struct Attempts {
 impl Attempts {
     fn next_delay(&mut self, max: Duration) -> Duration {
         self.count = self.count.saturating_add(1);
-        FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.count - 1)).min(max)
+        Backoff::new(FIRST_RETRY_DELAY, max).delay(self.count, Random::system().next_u64())
     }
 }
 

@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use runtime::Clock;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use types::Backoff;
 
 use super::control::Control;
 use super::host::Start;
@@ -32,7 +33,8 @@ impl RestartPolicy {
     /// The wait before the next restart, after `attempts` restarts in a row. `None` leaves the task failed.
     fn delay(&self, error: &Error, attempts: u32) -> Option<Duration> {
         let may_restart = error.kind != ErrorKind::Fatal && self.max_attempts.is_none_or(|max| attempts < max);
-        may_restart.then(|| self.backoff.saturating_mul(2u32.saturating_pow(attempts)).min(self.max_backoff))
+        // The keys prescribe each wait, so there is no jitter.
+        may_restart.then(|| Backoff::new(self.backoff, self.max_backoff).exact_delay(attempts.saturating_add(1)))
     }
 }
 

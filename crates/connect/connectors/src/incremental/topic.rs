@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connect_api::{ConfigError, ConnectorContext, Error, Result, TaskHost, TopicPartition};
+use runtime::Random;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use types::Backoff;
 use vltava_client::{Consumer, ConsumerConfig};
 
 use super::{Signal, has_channel};
@@ -43,9 +45,10 @@ pub(crate) async fn read(
     mut position: Position,
     signals: mpsc::Sender<Received>,
 ) {
+    let mut backoff = Backoff::constant(RETRY_BACKOFF);
     while let Err(error) = consume(&context, &*host, &mut position, &signals).await {
         context.config.warnings().warn("signal.kafka.topic", error.context("cannot read signals"));
-        tokio::time::sleep(RETRY_BACKOFF).await;
+        tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
     }
 }
 

@@ -55,7 +55,12 @@ pub(super) fn keys() -> Vec<Key> {
         number("bulk.size.bytes", "5242880", -1..=most, "A request ends after this many bytes. -1 means no limit."),
         number("max.in.flight.requests", "5", 1..=1000, "Concurrent requests of a task. Each key keeps its order."),
         number("max.retries", "5", 0..=most, "Retries after a server error, before the task fails."),
-        number("retry.backoff.ms", "100", 0..=most, "The time before the first retry. It doubles up to 30 seconds."),
+        number(
+            "retry.backoff.ms",
+            "100",
+            0..=most,
+            "The first retry's delay. It doubles up to 30 s, with 20 % jitter.",
+        ),
         flag("key.ignore", "Whether a document's id is `TOPIC+PARTITION+OFFSET` instead of the key."),
         list("topic.key.ignore", "The topics for which `key.ignore` is true."),
         flag("schema.ignore", "Whether to leave the mapping to the server."),

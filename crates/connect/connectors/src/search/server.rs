@@ -7,7 +7,9 @@ use std::time::Duration;
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Result};
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use reqwest::{Client, Method, Proxy, Url};
+use runtime::Random;
 use serde_json::Value;
+use types::Backoff;
 
 use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
@@ -184,8 +186,9 @@ impl Server {
             return Err(Error::failed(cause));
         }
         let first = self.config.millis("retry.backoff.ms");
-        tokio::time::sleep((first * (1 << (*retries).min(16))).min(MAX_BACKOFF.max(first))).await;
         *retries += 1;
+        let backoff = Backoff::new(first, MAX_BACKOFF.max(first));
+        tokio::time::sleep(backoff.delay(*retries as u32, Random::system().next_u64())).await;
         Ok(())
     }
 }

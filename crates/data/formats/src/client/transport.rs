@@ -10,9 +10,11 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
+use runtime::Random;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tls::rustls::ClientConfig;
+use types::Backoff;
 
 use super::{ClientOptions, Credentials};
 use crate::Error;
@@ -103,7 +105,8 @@ impl Transport {
             return Err(Error::Config(format!("{segment:?} is not a valid subject")));
         }
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
-        let (mut attempts, mut backoff) = (0, FIRST_BACKOFF);
+        let mut attempts = 0;
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             let index = (first + attempts) % count;
             attempts += 1;
@@ -116,8 +119,7 @@ impl Transport {
                 }
             }
             if attempts.is_multiple_of(count) {
-                tokio::time::sleep(backoff).await;
-                backoff = MAX_BACKOFF.min(backoff * 2);
+                tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
             }
         }
     }

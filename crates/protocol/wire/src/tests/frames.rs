@@ -113,3 +113,17 @@ fn the_table_of_apis_knows_who_serves_what() {
     assert_eq!(ApiKey::InitProducerId.stable_versions(), 0..=5);
     assert_eq!(ApiKey::Fetch.stable_versions(), 4..=18);
 }
+
+#[test]
+fn newer_request_is_classified_as_itself() {
+    use crate::{Api, UnregisterControllerRequest};
+
+    let request = UnregisterControllerRequest::default();
+    let bytes = frame::request_frame(1, None, 0, &request).unwrap().into_bytes().unwrap().slice(4..);
+    assert_eq!(frame::split_request(bytes.clone()).unwrap().0, Api::UnregisterController);
+    assert_eq!(Api::of::<UnregisterControllerRequest>().name(), "UnregisterController");
+    assert_eq!(frame::decode_request_header(bytes).unwrap().0, ApiKey::UnregisterBroker);
+
+    let newer = Api::ALL.iter().map(|api| api.code()).filter(|&code| ApiKey::from_code(code).is_none());
+    assert_eq!(newer.collect::<Vec<_>>(), ApiKey::NEWER_CODES);
+}

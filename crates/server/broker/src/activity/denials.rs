@@ -68,7 +68,7 @@ fn describe(acl: &Acl) -> Str {
 #[cfg(test)]
 mod tests {
     use security::{Operation, Principal, Resource, StandardAuthorizer};
-    use wire::ApiKey;
+    use wire::Api;
 
     use super::*;
 
@@ -77,8 +77,7 @@ mod tests {
         let (denials, principal) = (Denials::default(), Principal::user("bob"));
         let deny = |topic: &str, now_ms| {
             let (host, operation, resource) = ([127, 0, 0, 1].into(), Operation::Write, Resource::topic(topic));
-            let question =
-                Question { principal: &principal, host, operation, resource, times: 1, api: ApiKey::Produce };
+            let question = Question { principal: &principal, host, operation, resource, times: 1, api: Api::Produce };
             denials.add(&question, &Authorizer::Standard(StandardAuthorizer::default()), now_ms);
         };
         (0..MAX_DENIALS).for_each(|number| deny(&number.to_string(), 1));

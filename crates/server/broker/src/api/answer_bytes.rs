@@ -5,7 +5,7 @@ use std::any::Any;
 
 use metadata::ClusterImage;
 use replicas::memory::NAMED_BYTES;
-use wire::{ApiKey, MetadataRequest, OffsetFetchRequest, metadata_request};
+use wire::{Api, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;
 use crate::node::Node;
@@ -14,8 +14,8 @@ use crate::node::Node;
 const SETTINGS_BYTES: usize = 32 * 1024;
 
 /// For a request of this API that names so many things.
-pub(super) fn answer_bytes(node: &Node, api: ApiKey, request: &dyn Any, named: usize) -> usize {
-    use ApiKey::*;
+pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usize) -> usize {
+    use Api::*;
     let groups = || node.broker().groups.usage();
     match api {
         Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * NAMED_BYTES,

@@ -5,7 +5,6 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
-//! - `local_either`, `forwarded_either`: the same for two requests that have one `ApiKey`.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
 
@@ -30,13 +29,13 @@ mod unless_stale;
 use std::ops::RangeInclusive;
 
 use net::Reply;
-use wire::{ApiKey, Reader};
+use wire::{Api, Reader};
 
 use crate::request::Context;
 
 /// One served API.
 pub(crate) struct Row {
-    pub(crate) api: ApiKey,
+    pub(crate) api: Api,
     call: fn(Context, Reader) -> Reply,
 }
 
@@ -45,7 +44,7 @@ impl Row {
     /// from the range; versions below 3 are not served.
     pub(crate) fn advertised(&self) -> RangeInclusive<i16> {
         let served = self.api.stable_versions();
-        if self.api == ApiKey::Produce { 0..=*served.end() } else { served }
+        if self.api == Api::Produce { 0..=*served.end() } else { served }
     }
 
     /// Is it served on listeners for controllers, or on those for clients?
@@ -64,7 +63,7 @@ macro_rules! rows {
     ($($api:ident => $route:ident($($handler:path),+)),* $(,)?) => {
         /// Every served API, by its number.
         pub(crate) static ROWS: &[Row] = &[$(Row {
-            api: ApiKey::$api,
+            api: Api::$api,
             call: |context, body| serve::$route(context, body, $($handler),+),
         }),*];
     };
@@ -131,7 +130,7 @@ rows! {
     DescribeProducers => local(records::describe_producers::handle),
     BrokerRegistration => local(controller::broker_registration::handle),
     BrokerHeartbeat => local(controller::broker_heartbeat::handle),
-    UnregisterBroker => forwarded_either(cluster::unregister_broker::handle, cluster::unregister_controller::handle),
+    UnregisterBroker => forwarded(cluster::unregister_broker::handle),
     DescribeTransactions => local(transactions::describe_transactions::handle),
     ListTransactions => local(transactions::list_transactions::handle),
     AllocateProducerIds => local(controller::allocate_producer_ids::handle),
@@ -159,11 +158,13 @@ rows! {
     StreamsGroupDescribe => local(groups::streams_group_describe::handle),
     DescribeShareGroupOffsets => local(share_groups::describe_offsets::handle),
     AlterShareGroupOffsets => local(share_groups::alter_offsets::handle),
-    DeleteShareGroupOffsets => local_either(share_groups::delete_offsets::handle, groups::streams_topology_update::handle),
+    DeleteShareGroupOffsets => local(share_groups::delete_offsets::handle),
+    StreamsGroupTopologyDescriptionUpdate => local(groups::streams_topology_update::handle),
+    UnregisterController => forwarded(cluster::unregister_controller::handle),
     DescribeActivity => local(cluster::describe_activity::handle),
 }
 
 /// The row of an API, if it is served.
-pub(crate) fn row(api: ApiKey) -> Option<&'static Row> {
+pub(crate) fn row(api: Api) -> Option<&'static Row> {
     ROWS.iter().find(|row| row.api == api)
 }

@@ -7,7 +7,7 @@ use std::task::Poll;
 use net::{Answer, Reply};
 use observe::Seldom;
 use replicas::memory::NAMED_BYTES;
-use wire::{DecodeError, Message, Reader};
+use wire::{Api, DecodeError, Message, Reader};
 
 use super::answer_bytes::answer_bytes;
 use crate::node::Node;
@@ -34,22 +34,6 @@ where
     exclusive(context.session.clone(), pipelined(context, body, handler))
 }
 
-/// The same for two requests that have one `ApiKey`. The number in the header selects the handler.
-pub(super) fn local_either<R, F, S, G>(
-    context: Context,
-    body: Reader,
-    first: impl FnOnce(Context, R) -> F + Send + 'static,
-    second: impl FnOnce(Context, S) -> G + Send + 'static,
-) -> Reply
-where
-    R: wire::Request + Send + 'static,
-    F: Future<Output = R::Response> + Send + 'static,
-    S: wire::Request + Send + 'static,
-    G: Future<Output = S::Response> + Send + 'static,
-{
-    if context.api_code() == S::CODE { local(context, body, second) } else { local(context, body, first) }
-}
-
 fn exclusive(session: Arc<Session>, reply: Reply) -> Reply {
     Box::pin(async move {
         let _postponed = session.postpone();
@@ -69,22 +53,6 @@ where
     F: Future<Output = O> + Send + 'static,
 {
     forwarded_if(context, body, |_| true, handler)
-}
-
-/// The same for two requests that have one `ApiKey`. The number in the header selects the handler.
-pub(super) fn forwarded_either<R, F, S, G>(
-    context: Context,
-    body: Reader,
-    first: impl FnOnce(Context, R) -> F + Send + 'static,
-    second: impl FnOnce(Context, S) -> G + Send + 'static,
-) -> Reply
-where
-    R: wire::Request + Send + 'static,
-    F: Future<Output = R::Response> + Send + 'static,
-    S: wire::Request + Send + 'static,
-    G: Future<Output = S::Response> + Send + 'static,
-{
-    if context.api_code() == S::CODE { forwarded(context, body, second) } else { forwarded(context, body, first) }
 }
 
 /// The same for a request that passes a check which only the client's broker can make. The handler rejects the others.
@@ -164,7 +132,8 @@ fn read<R: wire::Request + 'static>(context: &mut Context, mut body: Reader, mos
     body.limit_elements(most);
     let request = R::decode(&mut body, context.version())?;
     let named = most - body.elements_left();
-    context.memory = context.bytes() + named * NAMED_BYTES + answer_bytes(&context.node, R::API, &request, named);
+    context.memory =
+        context.bytes() + named * NAMED_BYTES + answer_bytes(&context.node, Api::of::<R>(), &request, named);
     Ok(request)
 }
 

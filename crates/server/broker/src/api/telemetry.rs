@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use types::Uuid;
 use wire::{
-    ApiKey, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
+    Api, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
     PushTelemetryResponse,
 };
 
@@ -15,8 +15,8 @@ use crate::request::Context;
 use crate::telemetry::{Sender, Subscription};
 
 /// Is this API omitted from ApiVersions now?
-pub(super) fn is_hidden(context: &Context, api: ApiKey) -> bool {
-    matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+pub(super) fn is_hidden(context: &Context, api: Api) -> bool {
+    matches!(api, Api::GetTelemetrySubscriptions | Api::PushTelemetry)
         && !Subscription::exists_in(&context.node.cluster.image())
 }
 

@@ -131,7 +131,7 @@ impl<T: fmt::Display> fmt::Display for Shown<T> {
 #[cfg(test)]
 mod tests {
     use security::{Principal, Reason, Resource};
-    use wire::ApiKey;
+    use wire::Api;
 
     use super::*;
 
@@ -144,7 +144,7 @@ mod tests {
             operation: Operation::Write,
             resource: Resource::topic(topic),
             times: 1,
-            api: ApiKey::Produce,
+            api: Api::Produce,
         }
     }
 

@@ -16,7 +16,7 @@ use config::Settings;
 use metadata::{Changes, ClusterImage};
 use parking_lot::Mutex;
 use security::{AclIndex, Authorizer, DecisionCache, Operation, Principal, Resource, StandardAuthorizer};
-use wire::ApiKey;
+use wire::Api;
 
 /// The authorizer that is served.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -118,7 +118,7 @@ pub(crate) struct Question<'a> {
     pub(crate) resource: Resource<'a>,
     /// How often the request names it.
     pub(crate) times: usize,
-    pub(crate) api: ApiKey,
+    pub(crate) api: Api,
 }
 
 fn super_users(text: &str) -> Result<HashSet<Principal>, String> {

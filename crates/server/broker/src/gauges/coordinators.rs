@@ -5,22 +5,22 @@ use std::time::Duration;
 use groups::{ConsumerGroupState, GroupState, StreamsGroupState};
 use observe::{Page, Summary};
 use transactions::TransactionState;
-use wire::ApiKey;
+use wire::Api;
 
 use super::rates::Rates;
 use crate::node::Node;
 
 /// What members of groups ask for, and what they commit.
-const OF_GROUPS: [ApiKey; 9] = [
-    ApiKey::JoinGroup,
-    ApiKey::SyncGroup,
-    ApiKey::Heartbeat,
-    ApiKey::LeaveGroup,
-    ApiKey::ConsumerGroupHeartbeat,
-    ApiKey::StreamsGroupHeartbeat,
-    ApiKey::ShareGroupHeartbeat,
-    ApiKey::OffsetCommit,
-    ApiKey::TxnOffsetCommit,
+const OF_GROUPS: [Api; 9] = [
+    Api::JoinGroup,
+    Api::SyncGroup,
+    Api::Heartbeat,
+    Api::LeaveGroup,
+    Api::ConsumerGroupHeartbeat,
+    Api::StreamsGroupHeartbeat,
+    Api::ShareGroupHeartbeat,
+    Api::OffsetCommit,
+    Api::TxnOffsetCommit,
 ];
 
 pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metadata::image::QuotaKey;
 use replicas::quotas::{Client, client};
-use wire::ApiKey;
+use wire::Api;
 
 use super::{Context, Session};
 use crate::node::Node;
@@ -23,13 +23,12 @@ pub(crate) struct Charge {
 impl Charge {
     /// The charge of a request, if anybody is limited in anything.
     pub(crate) fn of(context: &Context) -> Option<Charge> {
-        if !context.node.quotas.limit_requests() || (context.session.peer().is_peer() && context.api != ApiKey::Produce)
-        {
+        if !context.node.quotas.limit_requests() || (context.session.peer().is_peer() && context.api != Api::Produce) {
             return None;
         }
         let client = client(context.principal()?.name(), context.client_id());
         let mut produce_pause = Duration::ZERO;
-        if context.api == ApiKey::Produce {
+        if context.api == Api::Produce {
             let (bytes, now) = (context.bytes() as f64, context.node.clock.monotonic());
             produce_pause = context.node.quotas.use_up(QuotaKey::ProducerByteRate, &client, bytes, now);
         }
@@ -54,10 +53,10 @@ impl Charge {
 
     /// The request is about to be answered: how long the client shall pause then. What a fetch found is the handler's to judge. Time without an
     /// answer is free, as in Kafka.
-    pub(crate) fn settle(&self, node: &Node, api: ApiKey, is_answered: bool) -> Duration {
+    pub(crate) fn settle(&self, node: &Node, api: Api, is_answered: bool) -> Duration {
         let (quotas, now) = (&node.quotas, node.clock.monotonic());
         let mut pause = self.produce_pause;
-        let is_free = matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers);
+        let is_free = matches!(api, Api::SaslHandshake | Api::SaslAuthenticate | Api::WriteTxnMarkers);
         if is_answered && !is_free {
             // What was written for several requests together is paid by the first of them that is answered.
             let percent = 100.0 * (self.busy + self.session.take_write_time()).as_secs_f64();

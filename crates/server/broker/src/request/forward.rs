@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use observe::Seldom;
 use replicas::controller_link::Routed;
-use replicas::peers::VLTAVA_TAG;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};
 use wire::frame::{self, LENGTH_SIZE};
-use wire::{DefaultPrincipalData, EncodeError, Encoded, EnvelopeRequest, EnvelopeResponse, Message, Request};
+use wire::tags::VLTAVA_TAG;
+use wire::{Api, DefaultPrincipalData, EncodeError, Encoded, EnvelopeRequest, EnvelopeResponse, Message, Request};
 
 use super::Context;
 
@@ -95,7 +95,7 @@ impl Context {
             frame::request_frame(self.header.correlation_id, self.header.client_id.as_deref(), version, request);
         let Some(inner) = self.send_envelope(inner).await? else { return Ok(None) };
         let (_, response) =
-            frame::decode_response(inner, R::API, version).map_err(|_| ErrorCode::UnknownServerError)?;
+            frame::decode_response(inner, Api::of::<R>(), version).map_err(|_| ErrorCode::UnknownServerError)?;
         Ok(Some(response))
     }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use metadata::Command;
 use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str};
-use wire::{ApiKey, RequestHeader};
+use wire::{Api, RequestHeader};
 
 use crate::authorization::{Asked, Audit, Question};
 
@@ -35,7 +35,7 @@ pub(crate) struct Context {
     pub(crate) node: NodeRef,
     pub(crate) session: Arc<Session>,
     header: RequestHeader,
-    api: ApiKey,
+    api: Api,
     bytes: usize,
     /// About how much memory the request and its answer may take; known once it is read.
     pub(crate) memory: usize,
@@ -53,7 +53,7 @@ impl Context {
     pub(crate) fn new(
         node: NodeRef,
         session: Arc<Session>,
-        api: ApiKey,
+        api: Api,
         mut header: RequestHeader,
         bytes: usize,
         started: Duration,
@@ -113,11 +113,6 @@ impl Context {
     /// The version of the request, and so of the answer.
     pub(crate) fn version(&self) -> i16 {
         self.header.request_api_version
-    }
-
-    /// The API number in the request header.
-    pub(crate) fn api_code(&self) -> i16 {
-        self.header.request_api_key
     }
 
     /// The client's name for itself; empty when it has none.

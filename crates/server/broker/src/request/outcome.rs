@@ -8,7 +8,7 @@ use net::{Answer, Segment};
 use observe::Seldom;
 use replicas::metrics::Answered;
 use runtime::FileSlice;
-use wire::{ApiKey, Message, Piece};
+use wire::{Api, Message, Piece};
 
 use super::charge::Charge;
 use super::{Context, NodeRef, Session};
@@ -48,9 +48,7 @@ impl<M: Message> From<M> for Outcome<M> {
 pub(crate) struct Finish {
     node: NodeRef,
     session: Arc<Session>,
-    api: ApiKey,
-    /// The number in the request header, under which the request is counted.
-    api_code: i16,
+    api: Api,
     version: i16,
     correlation_id: i32,
     bytes: usize,
@@ -68,8 +66,7 @@ impl Finish {
     /// Must the connection's later requests wait for this one? Pipelined writes would otherwise start before the
     /// throttle time of its response begins. Fetches and heartbeats are parked, so they must not block the connection.
     pub(crate) fn blocks_later_requests(&self) -> bool {
-        matches!(self.api, ApiKey::Produce | ApiKey::OffsetCommit)
-            && self.charge.as_ref().is_some_and(Charge::expects_pause)
+        matches!(self.api, Api::Produce | Api::OffsetCommit) && self.charge.as_ref().is_some_and(Charge::expects_pause)
     }
 
     /// Does a piece of the request's work, which ends where the request is done or waits.
@@ -117,7 +114,7 @@ impl Finish {
             response.set_throttle_time_ms(pause.as_millis() as i32);
         }
         if self.is_counted() {
-            self.node.metrics.requests.count_errors(self.api_code, &response);
+            self.node.metrics.requests.count_errors(self.api, &response);
         }
         match wire::frame::response_frame_within(self.longest, self.correlation_id, self.api, version, &response) {
             Ok(encoded) => {
@@ -137,7 +134,7 @@ impl Finish {
 
     /// The probes between nodes would hide the ApiVersions requests of clients.
     fn is_counted(&self) -> bool {
-        self.api != ApiKey::ApiVersions || !self.session.peer().is_peer()
+        self.api != Api::ApiVersions || !self.session.peer().is_peer()
     }
 
     fn measure(&self, pause: Duration) {
@@ -146,7 +143,7 @@ impl Finish {
         }
         let took = self.node.clock.monotonic().saturating_sub(self.started);
         let answered = Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause };
-        self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api_code, &answered);
+        self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);
     }
 }
 
@@ -164,13 +161,12 @@ impl Context {
             node: self.node.share(),
             session: self.session.clone(),
             api: self.api,
-            api_code: self.api_code(),
             version: self.version(),
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
             longest: self.node.memory.longest_answer.max(self.memory),
             started: self.started,
-            writes_with_others: self.api == ApiKey::Produce,
+            writes_with_others: self.api == Api::Produce,
             worked: None,
             charge: Charge::of(self),
         }

@@ -87,7 +87,7 @@ impl Connection {
             () = tasks::sleep(REQUEST_TIMEOUT) => return Err(Broken),
         };
         let (correlation, response) =
-            frame::decode_response(answer, R::API, version).expect("an answer that can be read");
+            frame::decode_response(answer, wire::Api::of::<R>(), version).expect("an answer that can be read");
         assert_eq!(correlation, number, "answers come in the order of the requests");
         Ok(response)
     }

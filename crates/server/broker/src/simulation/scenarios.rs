@@ -374,7 +374,7 @@ fn follower_rejects_a_consumer_fetch_in_every_version() {
     let (network, topic_id) = (world.network.clone(), world.replica(B).unwrap().topic_id());
     world.complete(async move {
         let mut connection = Connection::open(&network, B, "consumer", Random::seeded(0)).unwrap();
-        for version in wire::ApiKey::Fetch.stable_versions() {
+        for version in wire::Api::Fetch.stable_versions() {
             let mut topic = fetch_request::Topic { partitions: vec![Default::default()], ..Default::default() };
             match version {
                 ..13 => topic.topic = TOPIC.into(),

@@ -11,7 +11,7 @@ use replicas::peers::foreign::FOREIGN_SOFTWARE_NAME;
 use replicas::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
 use tasks::BoxFuture;
 use types::NodeId;
-use wire::{ApiKey, ApiVersionsRequest, Encoded, frame};
+use wire::{Api, ApiVersionsRequest, Encoded, frame};
 
 use super::mirrors;
 use super::network::{End, Network};
@@ -64,7 +64,7 @@ impl Dialer {
         };
         end.outbound.send(frame::request_frame(0, None, API_VERSIONS, &request).and_then(Encoded::into_bytes).unwrap());
         let response = end.inbound.recv().await.ok_or(PeerError::Closed)?;
-        let (_, api_versions) = frame::decode_response(response, ApiKey::ApiVersions, API_VERSIONS).unwrap();
+        let (_, api_versions) = frame::decode_response(response, Api::ApiVersions, API_VERSIONS).unwrap();
         Ok(Dialed { link: Box::new(end), api_versions, lifetime: None })
     }
 }

@@ -14,16 +14,11 @@ use std::time::Duration;
 use metadata::controller::MAX_BROKERS;
 use replicas::peers::Role;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
+use wire::tags::{LEASE_DURATION_TAG, LEASE_OFFSET_TAG, LEASE_STAMP_TAG};
 use wire::{ProbeResponse, UnknownTags};
 
 use super::machine::{TIMEOUT, Target, View};
 
-/// In a voter's probe and in the active controller's response: the controller's monotonic clock in milliseconds.
-const STAMP_TAG: u32 = 10031;
-/// In a response: the metadata offset that the broker must have applied before the lease starts.
-const OFFSET_TAG: u32 = 10032;
-/// In a response: the milliseconds for which the controller vouches.
-const DURATION_TAG: u32 = 10033;
 /// A voter that has sent a new controller no stamp after this many ticks takes no part. A controller that is cut off
 /// resigns earlier.
 const INTRODUCTION_TICKS: u32 = 10 * TIMEOUT;
@@ -124,7 +119,7 @@ impl Grants {
         let mut tags = UnknownTags::default();
         if self.is_voter && target.role == Role::Controller {
             let confirms = follows && self.is_controller(target) && now >= self.confirms_from;
-            write(&mut tags, STAMP_TAG, self.stamp.filter(|_| confirms).unwrap_or(-1));
+            write(&mut tags, LEASE_STAMP_TAG, self.stamp.filter(|_| confirms).unwrap_or(-1));
         }
         tags
     }
@@ -135,7 +130,7 @@ impl Grants {
         if !self.is_active {
             return tags;
         }
-        match read(probe, STAMP_TAG) {
+        match read(probe, LEASE_STAMP_TAG) {
             Some(ms) if self.confirmations.len() < MAX_BROKERS => {
                 let known = self.confirmations.entry(from).or_default();
                 let stamp = u64::try_from(ms).ok().map(Duration::from_millis);
@@ -146,9 +141,13 @@ impl Grants {
             _ => drop(self.confirmations.remove(&from)),
         }
         let left = (self.confirmed(now, |it| it.probed) + self.duration()).saturating_sub(now);
-        write(&mut tags, STAMP_TAG, now.as_millis() as i64);
-        write(&mut tags, OFFSET_TAG, decided);
-        write(&mut tags, DURATION_TAG, if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 });
+        write(&mut tags, LEASE_STAMP_TAG, now.as_millis() as i64);
+        write(&mut tags, LEASE_OFFSET_TAG, decided);
+        write(
+            &mut tags,
+            LEASE_DURATION_TAG,
+            if self.fencing.contains_key(&from) { 0 } else { left.as_millis() as i64 },
+        );
         tags
     }
 
@@ -164,10 +163,11 @@ impl Grants {
             return None;
         }
         let tags = &response.unknown_tags;
-        self.stamp = read(tags, STAMP_TAG);
+        self.stamp = read(tags, LEASE_STAMP_TAG);
         // An earlier build sends none of the fields.
-        let granted = read(tags, DURATION_TAG).map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
-        let offset = read(tags, OFFSET_TAG).unwrap_or(response.metadata_offset);
+        let granted =
+            read(tags, LEASE_DURATION_TAG).map_or(Duration::MAX, |ms| Duration::from_millis(ms.max(0) as u64));
+        let offset = read(tags, LEASE_OFFSET_TAG).unwrap_or(response.metadata_offset);
         self.offer(offset, sent + granted.min(self.duration()), published)
     }
 

@@ -2,7 +2,7 @@
 
 use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use types::ErrorCode;
-use wire::{ApiKey, ApiVersionsRequest, ProbeRequest, ProbeResponse};
+use wire::{Api, ApiVersionsRequest, ProbeRequest, ProbeResponse};
 
 use super::machine::{Input, TIMEOUT, Target, UNREACHABLE};
 use super::{FailureDetector, tag};
@@ -68,7 +68,7 @@ impl FailureDetector {
             unknown_tags: tag::write(&request),
             ..Default::default()
         };
-        let unsupported = PeerError::Unsupported(ApiKey::ApiVersions);
+        let unsupported = PeerError::Unsupported(Api::ApiVersions);
         if !peer.is_vltava() {
             return Err(unsupported);
         }

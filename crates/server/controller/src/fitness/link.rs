@@ -10,7 +10,7 @@ use std::time::Duration;
 use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{ErrorCode, NodeId};
-use wire::{ApiKey, ApiVersionsRequest, FitnessData};
+use wire::{Api, ApiVersionsRequest, FitnessData};
 
 use super::{Fitness, LIFETIME, Verdict};
 use crate::kraft::ActiveController;
@@ -108,7 +108,7 @@ impl Fitness {
                 connected.ok_or(PeerError::TimedOut)??
             }
         };
-        let unsupported = PeerError::Unsupported(ApiKey::ApiVersions);
+        let unsupported = PeerError::Unsupported(Api::ApiVersions);
         if !peer.is_vltava() {
             return Err(unsupported);
         }

@@ -8,7 +8,7 @@ use quorum::message::{self, FetchedRecords, LogSummary, Request, Response};
 use quorum::{Destination, Input};
 use replicas::peers::{Address, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
 use types::{ErrorCode, NodeId};
-use wire::{ApiKey, Records};
+use wire::{Api, Records};
 
 use super::tagged::TaggedConnection;
 use super::{ActiveController, Kraft, QuorumMessage, fetched};
@@ -170,7 +170,7 @@ async fn exchange(
     request: &Request,
 ) -> Result<Result<Response, ErrorCode>, PeerError> {
     Ok(match request {
-        Request::Vote(vote) if vote.pre_vote && peer.version(ApiKey::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
+        Request::Vote(vote) if vote.pre_vote && peer.version(Api::Vote)? < 2 => Err(ErrorCode::UnsupportedVersion),
         Request::Vote(it) => message::VoteResponse::from_wire(&peer.ask(it.to_wire()).await?).map(Response::Vote),
         Request::BeginQuorumEpoch(it) => {
             let response = peer.ask(it.to_wire()).await?;
@@ -186,7 +186,7 @@ async fn exchange(
             message::FetchSnapshotResponse::from_wire(&response).map(Response::FetchSnapshot)
         }
         Request::AddVoter(it) => {
-            let response = peer.plain.ask(&it.to_wire(peer.version(ApiKey::AddRaftVoter)?)).await?;
+            let response = peer.plain.ask(&it.to_wire(peer.version(Api::AddRaftVoter)?)).await?;
             Ok(Response::AddVoter(message::AddVoterResponse::from_wire(&response)))
         }
         Request::RemoveVoter(it) => {
@@ -211,7 +211,7 @@ async fn fetch(
     peer: &mut TaggedConnection<'_>,
     request: &message::FetchRequest,
 ) -> Result<Result<Response, ErrorCode>, PeerError> {
-    let version = peer.version(ApiKey::Fetch)?;
+    let version = peer.version(Api::Fetch)?;
     let response = peer.ask(request.to_wire(version)).await?;
     let (mut response, records) = match message::FetchResponse::from_wire(response, version) {
         Ok(read) => read,

@@ -2,7 +2,7 @@
 
 use quorum::message::LogSummary;
 use replicas::peers::{Connection, PeerError};
-use wire::{ApiKey, Request, UnknownTags};
+use wire::{Api, Request, UnknownTags};
 
 /// A message that can carry a summary.
 pub trait Tagged {
@@ -39,7 +39,7 @@ pub(super) struct TaggedConnection<'a> {
 }
 
 impl TaggedConnection<'_> {
-    pub(super) fn version(&self, api: ApiKey) -> Result<i16, PeerError> {
+    pub(super) fn version(&self, api: Api) -> Result<i16, PeerError> {
         self.plain.version(api)
     }
 
@@ -48,7 +48,7 @@ impl TaggedConnection<'_> {
     where
         R: Request<Response: Tagged> + Tagged,
     {
-        if self.version(R::API)? >= R::FLEXIBLE_FROM {
+        if self.version(Api::of::<R>())? >= R::FLEXIBLE_FROM {
             self.own.write(request.tags());
         }
         let mut response = self.plain.ask(&request).await?;

@@ -18,12 +18,10 @@ pub(crate) use fetch::is_same_topic;
 pub use fetch::{FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 pub(crate) use pending::PendingOffsets;
 pub use topics_deleted::DeletedTopic;
+use wire::tags::LOCAL_COMMIT_TAG;
 
 use records::OffsetCommitValue;
 use types::{ErrorCode, LeaderEpoch, NO_TIMESTAMP, Offset, Str, TimestampMs, Uuid};
-
-/// The empty tagged field of an offset record that stores [`OffsetAndMetadata::is_local`]. Apache Kafka ignores it.
-const LOCAL_TAG: u32 = 10143;
 
 /// The committed offsets of all groups.
 pub(crate) type Offsets = ByPartition<OffsetAndMetadata>;
@@ -58,7 +56,7 @@ impl OffsetAndMetadata {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: Some(value.expire_timestamp).filter(|&at| at >= 0),
             topic_id: value.topic_id,
-            is_local: value.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOCAL_TAG),
+            is_local: value.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOCAL_COMMIT_TAG),
             order,
         }
     }
@@ -75,7 +73,7 @@ impl OffsetAndMetadata {
         };
         // An expiry time needs version 1, which has no tagged fields.
         if self.is_local && self.expire_timestamp.is_none() {
-            value.unknown_tags.push(LOCAL_TAG, bytes::Bytes::new());
+            value.unknown_tags.push(LOCAL_COMMIT_TAG, bytes::Bytes::new());
         }
         value
     }

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use machine::{DRIVER, Ticket};
-use types::{ErrorCode, NO_OFFSET, Offset, Str, Uuid};
+use types::{Backoff, ErrorCode, NO_OFFSET, Offset, Str, Uuid};
 
 use super::ShareAnswer;
 use super::group::StateTopics;
@@ -18,7 +19,7 @@ use crate::timers::Timer;
 use crate::{Answer, Soft};
 
 /// The backoff after the first failed order. It doubles with each further one.
-const FIRST_BACKOFF_MS: i64 = 100;
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The partitions for which an order failed.
 pub type StateFailures = BTreeMap<(Uuid, i32), ErrorCode>;
@@ -178,8 +179,10 @@ impl Turn<'_> {
     fn retry_share_state(&mut self, group_id: &Str) {
         let max_ms = self.soft.options.of_share_group(group_id).max_retry_backoff_ms;
         let living = self.soft.shares.entry(group_id.clone()).or_default();
-        let backoff_ms = (FIRST_BACKOFF_MS << living.failures.min(20)).min(max_ms.into());
         living.failures = living.failures.saturating_add(1);
+        // A ledger has no source of randomness.
+        let backoff = Backoff::new(FIRST_BACKOFF, Duration::from_millis(max_ms.max(0) as u64));
+        let backoff_ms = backoff.exact_delay(living.failures).as_millis() as i64;
         self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.after_ms(backoff_ms));
     }
 

@@ -6,33 +6,31 @@
 
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE};
+use wire::tags::CLEAN_ELECTION_TAG;
 
 use super::{NO_LEADER_CHANGE, Partition};
 
-/// Empty in a PartitionChangeRecord, and an int32 in a PartitionRecord.
-const TAG: u32 = 10_047;
-
 /// The record elects a replica that is known to have all committed records.
 pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
-    record.unknown_tags.push(TAG, Default::default());
+    record.unknown_tags.push(CLEAN_ELECTION_TAG, Default::default());
 }
 
 /// Could the leader that this record elects lack committed records?
 pub(super) fn is_doubtful(before: &Partition, record: &PartitionChangeRecord) -> bool {
     let is_from_isr = before.has_leader() && before.isr.contains(&record.leader);
-    let is_complete = record.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == TAG);
+    let is_complete = record.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
     ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !is_complete
 }
 
 /// Without the field, nothing is known about the earlier elections.
 pub(super) fn read(record: &PartitionRecord) -> LeaderEpoch {
-    let field = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG);
+    let field = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
     field.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(record.leader_epoch, i32::from_be_bytes)
 }
 
 pub(super) fn write(partition: &Partition, mut record: PartitionRecord) -> PartitionRecord {
     if partition.clean_since != partition.leader_epoch {
-        record.unknown_tags.push(TAG, partition.clean_since.to_be_bytes().to_vec().into());
+        record.unknown_tags.push(CLEAN_ELECTION_TAG, partition.clean_since.to_be_bytes().to_vec().into());
     }
     record
 }

@@ -5,11 +5,9 @@
 
 use records::PartitionRecord;
 use types::{LeaderEpoch, NO_EPOCH, Uuid};
+use wire::tags::UNCLEAN_ELECTIONS_TAG;
 
 use super::{ClusterImage, LeaderRecoveryState, Partition};
-
-/// Two int32.
-const TAG: u32 = 10_003;
 
 impl ClusterImage {
     /// The leader epochs of a partition's last two unclean elections, the older one first; -1 for none.
@@ -27,7 +25,10 @@ impl ClusterImage {
     }
 
     pub(super) fn read_unclean_elections(&mut self, record: &PartitionRecord) {
-        let Some((_, bytes)) = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG) else { return };
+        let Some((_, bytes)) = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == UNCLEAN_ELECTIONS_TAG)
+        else {
+            return;
+        };
         if let ([older, last], []) = bytes.as_chunks::<4>() {
             let epochs = [*older, *last].map(i32::from_be_bytes);
             self.unclean_elections.insert((record.topic_id, record.partition_id), epochs);
@@ -36,7 +37,9 @@ impl ClusterImage {
 
     pub(super) fn with_unclean_elections(&self, mut record: PartitionRecord) -> PartitionRecord {
         if let Some(epochs) = self.unclean_elections.get(&(record.topic_id, record.partition_id)) {
-            record.unknown_tags.push(TAG, epochs.map(i32::to_be_bytes).as_flattened().to_vec().into());
+            record
+                .unknown_tags
+                .push(UNCLEAN_ELECTIONS_TAG, epochs.map(i32::to_be_bytes).as_flattened().to_vec().into());
         }
         record
     }

@@ -10,14 +10,10 @@ use bytes::Bytes;
 use replicas::partition::Partition;
 use storage::StartState;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
+use wire::tags::{START_EPOCHS_TAG, START_OFFSET_TAG, START_PRODUCERS_TAG};
 use wire::{UnknownTags, list_offsets_request};
 
 use crate::remote::Remote;
-
-/// In a partition of a request, it is empty and requests the state. In the response it has the state's offset.
-const OFFSET_TAG: u32 = 10110;
-const EPOCHS_TAG: u32 = 10111;
-const PRODUCERS_TAG: u32 = 10112;
 
 const EARLIEST: TimestampMs = -2;
 const LATEST_TIERED: TimestampMs = -5;
@@ -28,7 +24,7 @@ fn field(tags: &UnknownTags, tag: u32) -> Option<&Bytes> {
 
 /// Does a follower request the state?
 pub fn is_requested(tags: &UnknownTags) -> bool {
-    field(tags, OFFSET_TAG).is_some()
+    field(tags, START_OFFSET_TAG).is_some()
 }
 
 /// The leader's state at the segment that awaits its upload.
@@ -37,18 +33,18 @@ pub fn respond(remote: Option<&Remote>, partition: &Partition, epoch: LeaderEpoc
     let state = tasks::block_in_place(|| partition.log().start_state(tiered_end.min(partition.high_watermark())));
     partition.check_leader(epoch)?;
     let (state, mut tags) = (state.map_err(|error| error.code())?, UnknownTags::default());
-    tags.push(OFFSET_TAG, state.offset.to_be_bytes().to_vec().into());
-    tags.push(EPOCHS_TAG, state.epochs.into());
-    tags.push(PRODUCERS_TAG, state.producers.into());
+    tags.push(START_OFFSET_TAG, state.offset.to_be_bytes().to_vec().into());
+    tags.push(START_EPOCHS_TAG, state.epochs.into());
+    tags.push(START_PRODUCERS_TAG, state.producers.into());
     Ok(tags)
 }
 
 fn decode(tags: &UnknownTags) -> Option<StartState> {
-    let offset = Offset::from_be_bytes(*field(tags, OFFSET_TAG)?.first_chunk()?);
+    let offset = Offset::from_be_bytes(*field(tags, START_OFFSET_TAG)?.first_chunk()?);
     Some(StartState {
         offset,
-        epochs: field(tags, EPOCHS_TAG)?.to_vec(),
-        producers: field(tags, PRODUCERS_TAG)?.to_vec(),
+        epochs: field(tags, START_EPOCHS_TAG)?.to_vec(),
+        producers: field(tags, START_PRODUCERS_TAG)?.to_vec(),
     })
 }
 
@@ -66,7 +62,7 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
 
 async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, Offset, StartState), ErrorCode> {
     let ((leader, epoch), mut unknown_tags) = (partition.current_leader(), UnknownTags::default());
-    unknown_tags.push(OFFSET_TAG, Bytes::new());
+    unknown_tags.push(START_OFFSET_TAG, Bytes::new());
     let list = |timestamp, unknown_tags| {
         let wanted = list_offsets_request::Partition {
             partition_index: partition.number(),

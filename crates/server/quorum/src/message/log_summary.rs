@@ -10,11 +10,10 @@
 use bytes::{Buf, BufMut};
 use types::NodeId;
 use wire::UnknownTags;
+use wire::tags::LOG_SUMMARY_TAG;
 
 use crate::log_view::EpochEnd;
 use crate::voters::MAX_VOTERS;
-
-const TAG: u32 = 10_020;
 
 /// What the sender of a message knows of its own log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,12 +40,12 @@ impl LogSummary {
         bytes.put_u64(self.epoch_checksum.unwrap_or(0));
         bytes.put_u16(self.voters.len() as u16);
         self.voters.iter().for_each(|&id| bytes.put_i32(id));
-        tags.push(TAG, bytes.into());
+        tags.push(LOG_SUMMARY_TAG, bytes.into());
     }
 
     /// Reads the field. Returns `None` if it is absent or malformed.
     pub fn read(tags: &UnknownTags) -> Option<LogSummary> {
-        let bytes = &mut &tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?.1[..];
+        let bytes = &mut &tags.as_slice().iter().find(|(tag, _)| *tag == LOG_SUMMARY_TAG)?.1[..];
         let checksum = |bytes: &mut &[u8]| bytes.try_get_u64().ok().map(|value| (value != 0).then_some(value));
         let position = |bytes: &mut &[u8]| {
             let (epoch, end_offset) = (bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?);
@@ -75,7 +74,7 @@ mod tests {
         let bytes = &tags.as_slice()[0].1;
         for length in 0..bytes.len() {
             let mut short = UnknownTags::default();
-            short.push(TAG, bytes.slice(..length));
+            short.push(LOG_SUMMARY_TAG, bytes.slice(..length));
             assert_eq!(LogSummary::read(&short), None, "{length} bytes");
         }
     }

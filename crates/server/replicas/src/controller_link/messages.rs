@@ -10,11 +10,12 @@ use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command, Refusal};
 use types::ErrorCode;
 use wire::mirrors::Tagged;
-use wire::{ApiKey, alter_partition_request, assign_replicas_to_dirs_request};
+use wire::tags::VLTAVA_TAG;
+use wire::{Api, alter_partition_request, assign_replicas_to_dirs_request};
 use wire::{broker_registration_request, controller_registration_request};
 
 use super::report_tag;
-use crate::peers::{Address, Connection, PeerError, Pool, VLTAVA_TAG};
+use crate::peers::{Address, Connection, PeerError, Pool};
 
 /// Sends a command. `None` means that the node is not the active controller.
 pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> Result<Option<Answer>, PeerError> {
@@ -49,7 +50,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             (error_code, Answer::BrokerHeartbeat(result(error_code, reply)))
         }
         Command::AlterPartition(it) => {
-            let response = peer.ask(&alter_partition(it, peer.version(ApiKey::AlterPartition)?)).await?;
+            let response = peer.ask(&alter_partition(it, peer.version(Api::AlterPartition)?)).await?;
             (response.error_code, Answer::AlterPartition(result(response.error_code, altered_topics(response))))
         }
         Command::AllocateProducerIds(it) => {
@@ -64,7 +65,7 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
                 wire::AllocateProducerIdsRequest { broker_id: -1, unknown_tags: it.to_tags(), ..Default::default() };
             let response = peer.ask(&request).await?;
             let report = wire::MirrorReport::from_tags(&response.unknown_tags);
-            let message = report.map_err(|_| PeerError::Unsupported(ApiKey::AllocateProducerIds))?.error_message;
+            let message = report.map_err(|_| PeerError::Unsupported(Api::AllocateProducerIds))?.error_message;
             (
                 response.error_code,
                 Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))),

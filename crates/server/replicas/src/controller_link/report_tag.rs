@@ -3,13 +3,9 @@
 use metadata::controller::{Completeness, LogReport, ReportedLog};
 use types::LeaderEpoch;
 use wire::log_report_data::{CoveredBroker, Log};
+use wire::tags::{DELETION_TAG, LOG_REPORT_TAG, REBOOTED_TAG};
 use wire::{BrokerHeartbeatRequest, LogReportData, Message, UnknownTags};
 
-const TAG: u32 = 10_010;
-/// An empty field inside the report, for `LogReport::has_rebooted`.
-const REBOOTED_TAG: u32 = 10_016;
-/// An int32 inside a log, for `LogReport::deletions`.
-const DELETION_TAG: u32 = 10_048;
 /// In the order of their codes.
 const COMPLETENESS: [Completeness; 5] = [
     Completeness::Unreadable,
@@ -38,7 +34,7 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
         data.unknown_tags.push(REBOOTED_TAG, Default::default());
     }
     if let Ok(bytes) = data.to_bytes(0) {
-        request.unknown_tags.push(TAG, bytes);
+        request.unknown_tags.push(LOG_REPORT_TAG, bytes);
     }
 }
 
@@ -50,7 +46,7 @@ fn deletion_field(epoch: Option<&LeaderEpoch>) -> UnknownTags {
 
 /// `None` if the request has no valid report.
 pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
-    let (_, bytes) = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let (_, bytes) = request.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOG_REPORT_TAG)?;
     let (data, mut report) = (LogReportData::from_bytes(bytes.clone(), 0).ok()?, LogReport::default());
     let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
     report.covered = covered.map(|it| (it.id, it.epoch)).collect();

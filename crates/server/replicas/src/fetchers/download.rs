@@ -9,10 +9,10 @@ use runtime::{Budget, Permit};
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Reference, Referral, batches_in, checksum};
 use types::Offset;
+use wire::tags::REFERRAL_TAG;
 use wire::{FetchResponse, Records, fetch_response};
 
 use super::Key;
-use crate::partition::REFERRAL_TAG;
 
 /// A download that takes longer has failed. It must end well within `replica.lag.time.max.ms`.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,11 +12,12 @@ use foldhash::HashMap;
 use observe::Seldom;
 use replication::{FetchSession, SessionFetch};
 use types::{ErrorCode, NodeId};
-use wire::{ApiKey, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
+use wire::tags::REFERRAL_TAG;
+use wire::{Api, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
 use super::memory::Allowance;
 use super::{FetcherParts, Followed, Key, Mailbox, download, log_starts, messages};
-use crate::partition::{AppendError, Durability, Partition, REFERRAL_TAG};
+use crate::partition::{AppendError, Durability, Partition};
 use crate::peers::{Address, Connection, PeerError, Role};
 
 /// The backoff after the second connection failure in a row; the first is retried at once. It doubles from there.
@@ -266,9 +267,9 @@ impl Fetcher {
                 current.insert(connection)
             }
         };
-        let version = connection.version(ApiKey::Fetch)?;
+        let version = connection.version(Api::Fetch)?;
         if version < messages::MIN_FETCH_VERSION {
-            return Err(PeerError::Unsupported(ApiKey::Fetch));
+            return Err(PeerError::Unsupported(Api::Fetch));
         }
         let mut request =
             messages::fetch_request(fetch, &parts.options, parts.cluster.broker_epoch(), max_wait, version);

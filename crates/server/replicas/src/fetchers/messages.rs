@@ -6,10 +6,11 @@ use std::time::Duration;
 use replication::SessionFetch;
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Offset};
 use wire::fetch_request::{ForgottenTopicsData, Partition as FetchPartition, ReplicaState, Topic};
+use wire::tags::LOG_START_TAG;
 use wire::{FetchRequest, ListOffsetsRequest, UnknownTags, list_offsets_request};
 
 use super::{FetcherOptions, Key};
-use crate::partition::{LOG_START_TAG, Partition};
+use crate::partition::Partition;
 use crate::peers::{Connection, PeerError};
 
 /// The first version of Fetch with topic ids. Every broker in a KRaft cluster has it.

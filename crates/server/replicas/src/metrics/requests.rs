@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use observe::{Counter, Page, Summary};
 use types::ErrorCode;
-use wire::{ApiKey, Message, UnregisterControllerResponse};
+use wire::{Api, Message, UnregisterControllerResponse};
 
 /// The one error that the broker returns and `ErrorCode` lacks.
 const NEWER_ERROR: (i16, &str) =
@@ -38,8 +38,7 @@ type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 
 #[derive(Debug)]
 struct OfApi {
-    api: ApiKey,
-    name: &'static str,
+    api: Api,
     versions: Vec<Counter>,
     /// In the order of the numbers, which begin at −1.
     errors: Vec<Counter>,
@@ -58,41 +57,37 @@ struct OfApi {
 impl Default for Requests {
     fn default() -> Requests {
         // Vltava's own APIs have no slot and no metrics: their keys would make the table a hundred times as long.
-        let highest = ApiKey::NEWER_CODES.last().copied().unwrap_or(0);
+        let highest = Api::ALL.iter().rfind(|api| !api.is_vltava_only()).map_or(0, |api| api.code());
         Requests((0..=highest).map(|_| OnceLock::new()).collect(), FetchKinds::default())
     }
 }
 
 impl Requests {
-    fn of(&self, code: i16) -> Option<&OfApi> {
-        let slot = self.0.get(usize::try_from(code).ok()?)?;
-        if let Some(counts) = slot.get() {
-            return Some(counts);
-        }
-        let (api, name) = (ApiKey::of_request(code)?, ApiKey::request_name(code)?);
-        Some(slot.get_or_init(|| Box::new(OfApi { name, ..OfApi::new(api) })))
+    fn of(&self, api: Api) -> Option<&OfApi> {
+        let slot = self.0.get(usize::try_from(api.code()).ok()?)?;
+        Some(slot.get_or_init(|| Box::new(OfApi::new(api))))
     }
 
     /// A request was answered.
     #[cfg(test)]
-    fn answered(&self, api: ApiKey, answered: &Answered) {
-        self.answered_to(false, api.code(), answered);
+    fn answered(&self, api: Api, answered: &Answered) {
+        self.answered_to(false, api, answered);
     }
 
     /// The same for a request of a client or of another node.
-    pub fn answered_to(&self, is_peer: bool, api: i16, answered: &Answered) {
+    pub fn answered_to(&self, is_peer: bool, api: Api, answered: &Answered) {
         self.of(api).inspect(|counts| counts.record(answered));
-        if api == ApiKey::Fetch.code() {
+        if api == Api::Fetch {
             self.fetches(is_peer).record(answered);
         }
     }
 
     fn fetches(&self, of_peers: bool) -> &OfApi {
-        self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(ApiKey::Fetch)))
+        self.1[usize::from(of_peers)].get_or_init(|| Box::new(OfApi::new(Api::Fetch)))
     }
 
     /// Counts what has failed by what the answer says.
-    pub fn count_errors<M: Message>(&self, api: i16, answer: &M) {
+    pub fn count_errors<M: Message>(&self, api: Api, answer: &M) {
         let mut is_faulty = false;
         answer.each_error(&mut |code| {
             if let Some(counts) = self.of(api) {
@@ -115,7 +110,7 @@ impl Requests {
     }
 
     /// How long the work on requests of these APIs took, without what they waited for.
-    pub fn work_on(&self, apis: &[ApiKey]) -> Summary {
+    pub fn work_on(&self, apis: &[Api]) -> Summary {
         let all = Summary::default();
         let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
         for counts in slots.filter_map(OnceLock::get) {
@@ -128,7 +123,7 @@ impl Requests {
 
     /// The total times of Produce requests, including the wait for replicas.
     pub fn produce_times(&self) -> Summary {
-        let counts = self.0.get(ApiKey::Produce.code() as usize).and_then(OnceLock::get);
+        let counts = self.0.get(Api::Produce.code() as usize).and_then(OnceLock::get);
         counts.map(|counts| together(&counts.at_once, &counts.waited[0])).unwrap_or_default()
     }
 
@@ -140,9 +135,9 @@ impl Requests {
     /// Prints what is known of each API that was asked for.
     pub fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {
-            counts.print(counts.name, page);
+            counts.print(counts.api.name(), page);
             counts.print_errors(page);
-            if counts.api == ApiKey::Fetch {
+            if counts.api == Api::Fetch {
                 self.fetches(false).print("FetchConsumer", page);
                 self.fetches(true).print("FetchFollower", page);
             }
@@ -179,12 +174,11 @@ impl OfApi {
         }
     }
 
-    fn new(api: ApiKey) -> OfApi {
+    fn new(api: Api) -> OfApi {
         let counters = |count: usize| std::iter::repeat_with(Counter::default).take(count).collect();
         let codes = error_names().map(|(code, _)| place_of(code)).max().unwrap_or(0) + 1;
         OfApi {
             api,
-            name: api.name(),
             versions: counters(usize::try_from(*api.versions().end()).unwrap_or(0) + 1),
             errors: counters(codes),
             faulty: Counter::default(),
@@ -226,7 +220,7 @@ impl OfApi {
 
     fn print_errors(&self, page: &mut Page) {
         let mut count = |error: &str, count: u64| {
-            let labels = [("request", self.name), ("error", error)];
+            let labels = [("request", self.api.name()), ("error", error)];
             page.counter("kafka_network_requestmetrics_errors_total", &labels, count);
         };
         let answers: u64 = self.versions.iter().map(Counter::value).sum();
@@ -265,11 +259,11 @@ mod tests {
         let requests = Requests::default();
         let ms = Duration::from_millis;
         let quick = Answered { version: 11, bytes: 100, took: ms(1), worked: None, pause: ms(0) };
-        requests.answered(ApiKey::Fetch, &quick);
+        requests.answered(Api::Fetch, &quick);
         let held = Answered { version: 12, took: ms(500), worked: Some(ms(2)), pause: ms(30), ..quick };
-        requests.answered(ApiKey::Fetch, &held);
-        requests.sent_late(ApiKey::Fetch.code(), ms(7));
-        let work = requests.work_on(&[ApiKey::Fetch, ApiKey::Produce]);
+        requests.answered(Api::Fetch, &held);
+        requests.sent_late(Api::Fetch.code(), ms(7));
+        let work = requests.work_on(&[Api::Fetch, Api::Produce]);
         assert_eq!((work.count(), work.sum()), (2, 3_000));
         let page = printed(requests);
         for line in [
@@ -295,7 +289,10 @@ mod tests {
     #[test]
     fn newer_api_is_counted_under_its_own_name() {
         let requests = Requests::default();
-        requests.count_errors(94, &UnregisterControllerResponse { error_code: 136, ..Default::default() });
+        requests.count_errors(
+            Api::UnregisterController,
+            &UnregisterControllerResponse { error_code: 136, ..Default::default() },
+        );
         let page = printed(requests);
         let line = r#"errors_total{request="UnregisterController",error="CONTROLLER_ID_NOT_REGISTERED"} 1"#;
         assert!(page.contains(line) && !page.contains("UnregisterBroker"), "{page}");
@@ -310,8 +307,8 @@ mod tests {
                 codes.iter().map(|&error_code| fetch_response::Partition { error_code, ..Default::default() });
             let topic = fetch_response::Response { partitions: partitions.collect(), ..Default::default() };
             let answer = FetchResponse { responses: vec![topic], ..Default::default() };
-            requests.count_errors(ApiKey::Fetch.code(), &answer);
-            requests.answered(ApiKey::Fetch, &answered);
+            requests.count_errors(Api::Fetch, &answer);
+            requests.answered(Api::Fetch, &answered);
         }
         let page = printed(requests);
         assert!(page.contains("errors_total{request=\"Fetch\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"} 2\n"), "{page}");

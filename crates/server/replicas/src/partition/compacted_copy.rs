@@ -10,12 +10,9 @@ use bytes::Bytes;
 use storage::{LogDirectory, Purged, StorageError, Truncation};
 use types::{LeaderEpoch, NO_EPOCH, Offset, canary};
 use wire::UnknownTags;
+use wire::tags::PURGED_OFFSET_TAG;
 
 use super::Partition;
-
-/// The tagged field of a partition in a Fetch response that holds the leader's purged offset, and the offset up to which
-/// it has compacted, as int64. It is sent only to a follower that fetches below the first. Earlier versions omit the second.
-pub const PURGED_OFFSET_TAG: u32 = 10040;
 
 /// What the leader of this epoch has purged above the fetch offset.
 pub(super) fn decode(tags: &UnknownTags, epoch: LeaderEpoch) -> Purged {

@@ -16,9 +16,6 @@ use types::{LeaderEpoch, NO_OFFSET, Offset, canary};
 
 use super::{AppendError, Partition, Precedence};
 
-/// In a Fetch request: the bytes that the follower can download, as a uint32. In a partition of the response: a
-/// [`Referral`].
-pub const REFERRAL_TAG: u32 = 10120;
 /// The sections that a leader remembers for its followers. A follower that is further behind gets the records.
 const MAX_REFERENCES: usize = 32;
 /// A leader that does not know what the bucket has uploads a log of this size again, and rolls a larger one.

@@ -6,21 +6,19 @@ use std::ops::Range;
 use bytes::Bytes;
 use storage::{GapLimits, Log, LogDirectory, StorageError};
 use types::{LeaderEpoch, Offset};
+use wire::tags::GAP_LIMITS_TAG;
 use wire::{UnknownTags, fetch_response};
 
 use super::Partition;
 
-/// The tagged field with a log's [`GapLimits`] as two int64s, in a partition of a Fetch response and in a replica's report.
-const TAG: u32 = 10043;
-
 /// Adds the limits to a response.
 pub fn encode(limits: GapLimits, tags: &mut UnknownTags) {
-    tags.push(TAG, [limits.known, limits.inherited].map(Offset::to_be_bytes).concat().into());
+    tags.push(GAP_LIMITS_TAG, [limits.known, limits.inherited].map(Offset::to_be_bytes).concat().into());
 }
 
 /// The limits in a response. Apache Kafka and earlier versions send none.
 pub fn decode(tags: &UnknownTags) -> Option<GapLimits> {
-    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == GAP_LIMITS_TAG)?;
     let (known, rest) = bytes.split_first_chunk()?;
     Some(GapLimits { known: Offset::from_be_bytes(*known), inherited: Offset::from_be_bytes(*rest.first_chunk()?) })
 }

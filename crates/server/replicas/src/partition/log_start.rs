@@ -15,12 +15,9 @@ use parking_lot::Mutex;
 use storage::{Deletion, LogDirectory, StorageError};
 use types::{ErrorCode, NO_EPOCH, Offset};
 use wire::UnknownTags;
+use wire::tags::LOG_START_TAG;
 
 use super::Partition;
-
-/// In the first Fetch request of a session, this empty field says that the follower keeps to these rules. In a partition
-/// of a response, it has the leader's last deletion. In a query and its report, it has a log start offset and a deletion.
-pub const LOG_START_TAG: u32 = 10046;
 
 /// A log start offset, and the deletion that explains it if there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

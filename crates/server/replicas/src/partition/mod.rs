@@ -34,13 +34,12 @@ mod waiters;
 
 pub use acknowledge::Unacknowledged;
 pub(crate) use activity::Activity;
-pub use compacted_copy::PURGED_OFFSET_TAG;
-pub use diskless::{REFERRAL_TAG, Run, Uploads};
+pub use diskless::{Run, Uploads};
 pub use durability::Durability;
 pub use errors::{AppendError, ReadError};
 pub(crate) use integrity::Awaited;
 pub use lease::Lease;
-pub use log_start::{LOG_START_TAG, LaterStart, LogStart};
+pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
 pub use mirror::SourceBatches;
 pub use produce::{ProduceFrom, QueuedBatch, TopicRules};

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wire::{ApiKey, EncodeError, Encoded, Request, frame};
+use wire::tags::VLTAVA_TAG;
+use wire::{Api, EncodeError, Encoded, Request, frame};
 
-use super::{Dialed, Link, PeerError, VLTAVA_TAG};
+use super::{Dialed, Link, PeerError};
 
 /// The correlation ids below this one belong to the handshake and to SASL.
 const FIRST_CORRELATION: i32 = 100;
@@ -62,7 +63,7 @@ impl Connection {
     }
 
     /// The highest version of an API that both nodes support.
-    pub fn version(&self, api: ApiKey) -> Result<i16, PeerError> {
+    pub fn version(&self, api: Api) -> Result<i16, PeerError> {
         let ours = api.stable_versions();
         let theirs = self.versions.iter().find(|(key, ..)| *key == api.code());
         let common = theirs.map(|&(_, lowest, highest)| (lowest, highest.min(*ours.end())));
@@ -72,7 +73,7 @@ impl Connection {
 
     /// Sends a request in the highest common version, and waits for the response.
     pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError> {
-        self.ask_version(self.version(R::API)?, request).await
+        self.ask_version(self.version(Api::of::<R>())?, request).await
     }
 
     /// Sends a request in this version, and waits for the response.
@@ -95,7 +96,7 @@ impl Connection {
 
     /// Waits for the response to the oldest request in flight. Cancelling the call loses nothing.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
-        let decoded = frame::decode_response(self.receive_frame().await?, R::API, version);
+        let decoded = frame::decode_response(self.receive_frame().await?, Api::of::<R>(), version);
         decoded.map(|(_, response)| response).map_err(|error| PeerError::Malformed(error.to_string()))
     }
 

@@ -28,15 +28,10 @@ use config::Settings;
 use metadata::ClusterImage;
 use tasks::BoxFuture;
 use types::{NodeId, Str};
-use wire::{ApiKey, ApiVersionsResponse};
+use wire::{Api, ApiVersionsResponse};
 
 /// The client software name that a node sends in ApiVersions.
 pub const SOFTWARE_NAME: &str = "vltava-node";
-
-/// A tagged field that only Vltava nodes exchange; Apache Kafka skips it. In an ApiVersions response it is empty and
-/// identifies Vltava. In an Envelope response it holds the metadata offset that includes the request's effect.
-/// In BrokerRegistration it holds the broker epoch that the registration replaces.
-pub const VLTAVA_TAG: u32 = 0x5654;
 
 /// A connection whose peer acknowledges nothing for this long is replaced. `None` without failure detection.
 pub(crate) fn half_open_limit(settings: &Settings) -> Option<Duration> {
@@ -94,7 +89,7 @@ pub enum PeerError {
     #[error("{0}")]
     Misconfigured(String),
     #[error("the node supports no common version of {0}")]
-    Unsupported(ApiKey),
+    Unsupported(Api),
     #[error("malformed message: {0}")]
     Malformed(String),
 }

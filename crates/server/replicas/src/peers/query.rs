@@ -2,25 +2,25 @@
 //! request. Apache Kafka and earlier versions skip the field, and respond without one.
 
 use types::NodeId;
-use wire::{ApiKey, Message, OffsetForLeaderEpochRequest, Reader, ReplicaQuery, ReplicaReport, UnknownTags};
+use wire::tags::REPLICA_QUERY_TAG;
+use wire::{Api, Message, OffsetForLeaderEpochRequest, Reader, ReplicaQuery, ReplicaReport, UnknownTags};
 
 use super::{BrokerClient, PeerError};
 use crate::partition::Partition;
 
-const TAG: u32 = 10042;
 /// The unknown tagged fields in a query or a report. A query is decoded before it is authorized.
 const MAX_ELEMENTS: usize = 64;
 
 /// The tagged fields that carry a query or a report.
 pub fn encode(message: &impl Message) -> UnknownTags {
     let mut tags = UnknownTags::default();
-    tags.push(TAG, message.to_bytes(0).unwrap_or_default());
+    tags.push(REPLICA_QUERY_TAG, message.to_bytes(0).unwrap_or_default());
     tags
 }
 
 /// The query or report in these tagged fields, if there is one.
 pub fn decode<M: Message>(tags: &UnknownTags) -> Option<Result<M, wire::DecodeError>> {
-    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+    let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == REPLICA_QUERY_TAG)?;
     let mut reader = Reader::new(bytes.clone());
     reader.limit_elements(MAX_ELEMENTS);
     Some(M::decode(&mut reader, 0).and_then(|message| reader.finish().map(|()| message)))
@@ -36,7 +36,7 @@ impl Partition {
     ) -> Result<ReplicaReport, PeerError> {
         let unknown_tags = encode(&ReplicaQuery { topic_id: self.topic_id(), partition: self.number(), ..query });
         let response = brokers.ask(node, &OffsetForLeaderEpochRequest { unknown_tags, ..Default::default() }).await?;
-        let report = decode(&response.unknown_tags).ok_or(PeerError::Unsupported(ApiKey::OffsetForLeaderEpoch))?;
+        let report = decode(&response.unknown_tags).ok_or(PeerError::Unsupported(Api::OffsetForLeaderEpoch))?;
         report.map_err(|error| PeerError::Malformed(error.to_string()))
     }
 }

@@ -9,9 +9,10 @@ use std::time::Duration;
 use storage::Gaps;
 use tokio::sync::Notify;
 use wire::ReplicaQuery;
+use wire::tags::LOG_START_TAG;
 
 use super::Scrubber;
-use crate::partition::{LOG_START_TAG, LaterStart, LogStart, Partition};
+use crate::partition::{LaterStart, LogStart, Partition};
 use crate::peers::PeerError;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);

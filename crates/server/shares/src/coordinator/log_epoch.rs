@@ -5,9 +5,7 @@
 
 use types::{LeaderEpoch, Offset};
 use wire::UnknownTags;
-
-/// An int32, which `Record` follows with an int64 and an int32.
-const TAG: u32 = 10_001;
+use wire::tags::SHARE_LOG_EPOCH_TAG;
 
 /// What is known about the log that a state refers to. A greater value replaces a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +26,7 @@ pub enum LogEpoch {
 impl LogEpoch {
     /// Decodes the field.
     pub fn from_tags(tags: &UnknownTags) -> Option<LogEpoch> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_LOG_EPOCH_TAG)?;
         let (epoch, rest) = bytes.split_first_chunk::<4>()?;
         let epoch = i32::from_be_bytes(*epoch);
         let Some((offset, rest)) = rest.split_first_chunk::<8>() else { return Some(LogEpoch::Reset(epoch)) };
@@ -45,7 +43,7 @@ impl LogEpoch {
                 [&epoch.to_be_bytes()[..], &start_offset.to_be_bytes()[..], &previous.to_be_bytes()[..]].concat()
             }
         };
-        tags.push(TAG, bytes.into());
+        tags.push(SHARE_LOG_EPOCH_TAG, bytes.into());
         tags
     }
 }

@@ -6,9 +6,8 @@
 
 use types::{LeaderEpoch, Offset, TimestampMs};
 use wire::UnknownTags;
+use wire::tags::SHARE_ORDER_TAG;
 
-/// An int32 and an int64. In a snapshot, an int64 timestamp follows.
-const TAG: u32 = 10_002;
 /// A fence ends, because the positions start again if `__consumer_offsets` is replaced.
 pub(super) const FENCE_TIMEOUT_MS: u64 = 3_600_000;
 
@@ -30,7 +29,7 @@ impl OrderId {
     }
 
     fn split(tags: &UnknownTags) -> Option<(OrderId, &[u8])> {
-        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == TAG)?;
+        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_ORDER_TAG)?;
         let (epoch, rest) = bytes.split_first_chunk::<4>()?;
         let (offset, rest) = rest.split_first_chunk::<8>()?;
         Some((OrderId(i32::from_be_bytes(*epoch), i64::from_be_bytes(*offset)), rest))
@@ -38,7 +37,7 @@ impl OrderId {
 
     fn append(self, rest: &[u8], tags: &mut UnknownTags) {
         let bytes: Vec<u8> = [&self.0.to_be_bytes()[..], &self.1.to_be_bytes()[..], rest].concat();
-        tags.push(TAG, bytes.into());
+        tags.push(SHARE_ORDER_TAG, bytes.into());
     }
 }
 

@@ -7,6 +7,7 @@ use records::{
     share_update_value,
 };
 use types::{NO_OFFSET, Offset, TimestampMs};
+use wire::tags::SHARE_REPLAY_FROM_TAG;
 
 use super::order::Fence;
 use super::{LogEpoch, ShareKey, ShareState};
@@ -18,8 +19,6 @@ const VALUE_VERSION: i16 = 0;
 const FRAME_BYTES: usize = 216;
 /// The encoded size of a state batch.
 const BATCH_BYTES: usize = 20;
-/// Vltava's tagged field in a snapshot: an int64.
-const REPLAY_FROM_TAG: u32 = 10_000;
 const UNKNOWN_STATE: &str = "unknown delivery state";
 
 type CodecError = Box<dyn std::error::Error>;
@@ -86,7 +85,7 @@ impl ShareStateRecord {
                     ..Default::default()
                 };
                 if *replay_from != NO_OFFSET {
-                    value.unknown_tags.push(REPLAY_FROM_TAG, Bytes::copy_from_slice(&replay_from.to_be_bytes()));
+                    value.unknown_tags.push(SHARE_REPLAY_FROM_TAG, Bytes::copy_from_slice(&replay_from.to_be_bytes()));
                 }
                 value.unknown_tags = LogEpoch::append(state.log_epoch, value.unknown_tags);
                 if let Some(fence) = fence {
@@ -138,7 +137,7 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let (created_ms, written_ms) = (value.create_timestamp, value.write_timestamp);
     let fence = Fence::from_tags(&value.unknown_tags);
     let snapshot = Snapshot { epoch: value.snapshot_epoch, created_ms, written_ms, state, fence };
-    let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == REPLAY_FROM_TAG);
+    let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_REPLAY_FROM_TAG);
     let replay_from = field.and_then(|(_, bytes)| bytes[..].try_into().ok()).map_or(NO_OFFSET, i64::from_be_bytes);
     Ok(Value::Snapshot { snapshot, replay_from })
 }

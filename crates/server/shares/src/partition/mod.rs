@@ -24,7 +24,7 @@ pub use acquire::{Acquire, Acquired, LogBatch, LogRead};
 use std::time::Duration;
 
 use machine::Now;
-use types::Offset;
+use types::{Backoff, Offset};
 
 use crate::{DeliveryState, StateBatch};
 use acquire::Delay;
@@ -76,8 +76,10 @@ impl Options {
         if count >= self.delivery_limit {
             return self.failed(Cause::DeliveryLimit);
         }
-        let doubled = self.backoff_ms.saturating_mul(1 << (count - 1).clamp(0, 62));
-        let backoff = doubled.min(self.max_backoff_ms.max(self.backoff_ms));
+        let first = Duration::from_millis(self.backoff_ms.max(0) as u64);
+        let max = Duration::from_millis(self.max_backoff_ms.max(0) as u64).max(first);
+        // The group's keys prescribe the delay of each redelivery, so there is no jitter.
+        let backoff = Backoff::new(first, max).exact_delay(count.max(0) as u32).as_millis() as i64;
         if backoff > 0 { State::BackingOff { until: now.after_ms(backoff) } } else { State::Available }
     }
 

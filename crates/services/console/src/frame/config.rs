@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ::config::service::console::KEYS;
 use security::sasl::Mechanism;
 use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};
 use vltava_http::{ConfigError, Properties, ServerConfig};
@@ -10,30 +11,10 @@ use super::oidc;
 use crate::records::MaskingRules;
 
 const DEFAULT_LISTENER: &str = "http://localhost:9080";
-const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
 /// The default topics of tiered storage, the Schema Registry and Connect.
 const SERVICE_TOPICS: [&str; 5] =
     ["__remote_log_metadata", "_schemas", "connect-configs", "connect-offsets", "connect-status"];
-
-/// The keys that neither the Kafka client nor TLS reads.
-const KEYS: &[&str] = &[
-    "connect.url",
-    "http.allowed.hosts",
-    "http.authentication",
-    "http.idle.timeout.ms",
-    "http.max.connections",
-    "http.max.request.bytes",
-    "internal.topics",
-    "listeners",
-    "page.timeout.ms",
-    "path.prefix",
-    "read.only",
-    "registry.url",
-    "sasl.enabled.mechanisms",
-    "session.idle.timeout.ms",
-];
 
 /// The settings of a console.
 #[derive(Clone)]
@@ -95,19 +76,19 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         server,
         login: login(keys, client.security_protocol)?,
         client,
-        is_read_only: match get(keys, "read.only").unwrap_or("false") {
+        is_read_only: match get_or_default(keys, "read.only") {
             text if text.eq_ignore_ascii_case("true") => true,
             text if text.eq_ignore_ascii_case("false") => false,
             text => return Err(invalid("read.only", text, "true or false")),
         },
         prefix: prefix(get(keys, "path.prefix").unwrap_or_default())?,
-        idle_timeout: duration(keys, "session.idle.timeout.ms")?.unwrap_or(DEFAULT_IDLE_TIMEOUT),
-        timeout: duration(keys, "page.timeout.ms")?.unwrap_or(DEFAULT_TIMEOUT),
+        idle_timeout: duration(keys, "session.idle.timeout.ms")?,
+        timeout: duration(keys, "page.timeout.ms")?,
         connect_url: service_url(keys, "connect.url")?,
         registry_url: service_url(keys, "registry.url")?,
         trust: keys.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
-        connect_clusters: named_urls(keys, "connect.")?,
-        clusters: named_urls(keys, "cluster.")?,
+        connect_clusters: named_urls(keys, "connect.NAME.url")?,
+        clusters: named_urls(keys, "cluster.NAME.url")?,
         service_topics: SERVICE_TOPICS.into_iter().chain(list(keys, "internal.topics")).map(str::to_owned).collect(),
         masking: MaskingRules::read(keys)?,
         oidc: oidc::Settings::read(keys)?,
@@ -121,14 +102,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
 }
 
 fn warning(key: &str) -> Option<String> {
-    let is_named = ["connect.", "cluster."].iter().any(|prefix| name_in(key, prefix).is_some());
-    if is_named
-        || key.starts_with("masking.")
-        || oidc::is_key(key)
-        || KEYS.contains(&key)
-        || key.starts_with("ssl.")
-        || key.starts_with("listeners.https.")
-    {
+    if KEYS.contains(key) {
         None
     } else if key.starts_with("sasl.") {
         Some(format!("`{key}` has no effect: the console connects with the credentials of its users"))
@@ -159,7 +133,7 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
 }
 
 fn login(keys: &Properties, protocol: SecurityProtocol) -> Result<Login, ConfigError> {
-    let is_required = match get(keys, "http.authentication").unwrap_or("auto") {
+    let is_required = match get_or_default(keys, "http.authentication") {
         "auto" => false,
         "required" => true,
         text => return Err(invalid("http.authentication", text, "auto or required")),
@@ -180,15 +154,9 @@ fn prefix(text: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// The name in a key of the form `PREFIX.NAME.url`.
-fn name_in<'a>(key: &'a str, prefix: &str) -> Option<&'a str> {
-    let name = key.strip_prefix(prefix)?.strip_suffix(".url")?;
-    (!name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))).then_some(name)
-}
-
-fn named_urls(keys: &Properties, prefix: &str) -> Result<Vec<(String, String)>, ConfigError> {
+fn named_urls(keys: &Properties, family: &str) -> Result<Vec<(String, String)>, ConfigError> {
     let mut urls = Vec::new();
-    for (key, name) in keys.keys().filter_map(|key| Some((key, name_in(key, prefix)?))) {
+    for (key, name) in keys.keys().filter_map(|key| Some((key, KEYS.row(family).name_in(key)?))) {
         urls.extend(service_url(keys, key)?.map(|url| (name.to_owned(), url)));
     }
     Ok(urls)
@@ -209,16 +177,20 @@ fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigErr
     }
 }
 
-fn duration(keys: &Properties, key: &str) -> Result<Option<Duration>, ConfigError> {
-    let Some(text) = get(keys, key) else { return Ok(None) };
+fn duration(keys: &Properties, key: &str) -> Result<Duration, ConfigError> {
+    let text = get_or_default(keys, key);
     match text.parse::<u32>() {
-        Ok(millis) if millis > 0 => Ok(Some(Duration::from_millis(millis.into()))),
+        Ok(millis) if millis > 0 => Ok(Duration::from_millis(millis.into())),
         _ => Err(invalid(key, text, "a positive number of milliseconds")),
     }
 }
 
 pub(super) fn get<'a>(keys: &'a Properties, key: &str) -> Option<&'a str> {
     keys.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+pub(super) fn get_or_default<'a>(keys: &'a Properties, key: &str) -> &'a str {
+    get(keys, key).or_else(|| KEYS.row(key).default_text()).unwrap_or_default()
 }
 
 pub(crate) fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
@@ -239,6 +211,16 @@ mod tests {
         let (config, warnings) = with(&set).unwrap();
         assert_eq!((config.client.sasl_username, config.client.ssl_key_location), (None, None));
         assert!(matches!(config.login, Login::Sasl(_)) && warnings[0].contains("`sasl.username` has no effect"));
+    }
+
+    #[test]
+    fn documented_http_limits_are_those_of_the_server() {
+        let limits =
+            |keys: &Properties| format!("{:?}", ServerConfig::from_properties(keys, DEFAULT_LISTENER).unwrap().limits);
+        for table in [KEYS, ::config::service::http::KEYS] {
+            let documented = table.defaults().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            assert_eq!(limits(&documented), limits(&Properties::new()));
+        }
     }
 
     #[test]

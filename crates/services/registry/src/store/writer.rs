@@ -10,7 +10,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::Random;
 use serde_json::Value;
+use types::Backoff;
 use vltava_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError};
 use vltava_http::{Caller, HttpError};
 
@@ -89,16 +91,14 @@ impl Store {
     }
 
     async fn write_with_retries(&self, caller: &Caller, command: Arc<Command>) -> Result<Value> {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             match self.attempt(caller, &command).await {
                 Ok(response) => return Ok(response),
                 Err(Failure::Other(error)) => return Err(error),
                 Err(Failure::Fenced) => {}
             }
-            let [fraction] = runtime::random_bytes();
-            tokio::time::sleep(backoff * u32::from(fraction) / u32::from(u8::MAX)).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
+            tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
         }
     }
 

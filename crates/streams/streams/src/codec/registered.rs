@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use formats::client::{Client, ResolvedSchema};
 use formats::{Decoder, Encoder, EncoderOptions, Error, Lookup, Selection, Writer};
+use runtime::Random;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
+use types::Backoff;
 
 use super::{Codec, CodecError, Fetch, Field, round_trip};
 
@@ -172,6 +174,7 @@ fn requests() -> Result<&'static Runtime, Error> {
 
 async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
     let started = Instant::now();
+    let mut backoff = Backoff::constant(RETRY_BACKOFF);
     loop {
         match request().await {
             Err(error) if error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {
@@ -179,6 +182,6 @@ async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> 
             }
             result => return result,
         }
-        tokio::time::sleep(RETRY_BACKOFF).await;
+        tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
     }
 }

@@ -158,6 +158,8 @@ fn number<T: FromStr>(key: &str, value: &str) -> Result<T, ConfigError> {
 
 #[cfg(test)]
 mod tests {
+    use ::config::service::streams::KEYS;
+
     use super::*;
 
     #[test]
@@ -200,7 +202,16 @@ mod tests {
         {
             assert_eq!(warnings(key), [KeyWarning::WithoutEffect(key.into())]);
         }
-        for key in key_warnings::KEYS {
+    }
+
+    #[test]
+    fn every_row_is_read_and_has_the_default_of_its_field() {
+        let mut config = StreamsConfig::new("");
+        for (key, value) in KEYS.defaults() {
+            config.set(&mut ErrorKeys::default(), key, value).unwrap();
+        }
+        assert_eq!(format!("{config:?}"), format!("{:?}", StreamsConfig::new("")));
+        for key in KEYS.names() {
             assert_ne!(StreamsConfig::new("").set(&mut ErrorKeys::default(), key, "1"), Ok(false), "{key}");
         }
     }

@@ -11,8 +11,10 @@ use connect_api::{
     TaskHost, Text, Value, async_trait,
 };
 use jiff::Timestamp;
+use runtime::Random;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use types::Backoff;
 
 use super::config::Settings;
 use super::decode::{self, Decoder};
@@ -72,6 +74,7 @@ pub(super) async fn start(
 }
 
 async fn run(context: ConnectorContext, settings: Settings, mut streams: Vec<Stream>, batches: Batches) {
+    let mut backoff = Backoff::constant(RECONNECT_DELAY);
     loop {
         let Err(mut error) = read_until_error(&context, &settings, &mut streams, &batches).await;
         // A source cannot skip a row that the database fails to produce.
@@ -82,7 +85,7 @@ async fn run(context: ConnectorContext, settings: Settings, mut streams: Vec<Str
         if batches.send(Err(error)).await.is_err() || !is_retriable {
             return;
         }
-        tokio::time::sleep(RECONNECT_DELAY).await;
+        tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
     }
 }
 

@@ -6,10 +6,11 @@
 //! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
-use replicas::peers::{SOFTWARE_NAME, VLTAVA_TAG};
+use replicas::peers::SOFTWARE_NAME;
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};
-use wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+use wire::tags::VLTAVA_TAG;
+use wire::{Api, ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::api::{ROWS, telemetry};
 use crate::request::{Context, Outcome};
@@ -49,7 +50,6 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
             .map(|row| range(row.api, row.advertised()))
-            .chain(ApiKey::NEWER_CODES.iter().filter_map(|&code| newer_range(&context, code)))
             .collect(),
         supported_features: supported
             .filter(|feature| version >= 4 || feature.minimum > 0)
@@ -76,7 +76,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
 
 /// The answer to a version that we do not know.
 pub(crate) fn unsupported(_: &Context) -> Outcome<ApiVersionsResponse> {
-    let own = range(ApiKey::ApiVersions, ApiKey::ApiVersions.stable_versions());
+    let own = range(Api::ApiVersions, Api::ApiVersions.stable_versions());
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: vec![own],
@@ -85,15 +85,8 @@ pub(crate) fn unsupported(_: &Context) -> Outcome<ApiVersionsResponse> {
     Outcome::RespondAs(response, 0)
 }
 
-fn range(api: ApiKey, versions: std::ops::RangeInclusive<i16>) -> Range {
+fn range(api: Api, versions: std::ops::RangeInclusive<i16>) -> Range {
     Range { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end(), ..Range::default() }
-}
-
-/// The range of a request that has no row of its own, if this listener serves it.
-fn newer_range(context: &Context, api_key: i16) -> Option<Range> {
-    let row = crate::api::row(ApiKey::of_request(api_key)?)?;
-    let is_served = row.is_served_on(context.session.is_for_controllers());
-    is_served.then(|| Range { api_key, ..range(row.api, row.advertised()) })
 }
 
 fn check_destination(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {

@@ -6,8 +6,8 @@ use metadata::controller::RegisterBroker;
 use metadata::image::{Endpoint, FeatureRange};
 use metadata::{Answer, Command};
 use observe::Seldom;
-use replicas::peers::VLTAVA_TAG;
 use types::ErrorCode;
+use wire::tags::VLTAVA_TAG;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
 use crate::request::Context;

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Answer, Reply, Segment};
 use types::ErrorCode;
 use wire::frame::{self, LENGTH_SIZE};
-use wire::{ApiKey, EnvelopeRequest, EnvelopeResponse};
+use wire::{Api, EnvelopeRequest, EnvelopeResponse};
 
 use crate::request::{Context, Forwarded};
 
@@ -28,8 +28,7 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     context.require_cluster_action()?;
     let forwarded = Arc::new(Forwarded::of(&request)?);
     let bytes = request.request_data.len();
-    let (api, header, body) =
-        frame::decode_request_header(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
+    let (api, header, body) = frame::split_request(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
     let row = crate::api::row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
     if !api.stable_versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
@@ -42,8 +41,8 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     Ok((forwarded.clone(), row.call(inner.on_behalf_of(forwarded), body)))
 }
 
-fn is_forwardable(api: ApiKey) -> bool {
-    use ApiKey::*;
+fn is_forwardable(api: Api) -> bool {
+    use Api::*;
     matches!(
         api,
         CreateTopics
@@ -64,6 +63,7 @@ fn is_forwardable(api: ApiKey) -> bool {
             | DescribeQuorum
             | UpdateFeatures
             | UnregisterBroker
+            | UnregisterController
             | AddRaftVoter
             | RemoveRaftVoter
     )

@@ -14,11 +14,12 @@ use std::time::Duration;
 use metadata::ClusterImage;
 use replicas::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
 use replicas::partition::gaps;
-use replicas::partition::{ChangedSlots, LOG_START_TAG, PURGED_OFFSET_TAG, Partition, REFERRAL_TAG, ReadError};
+use replicas::partition::{ChangedSlots, Partition, ReadError};
 use replicas::peers::SOFTWARE_NAME;
 use replicas::quotas::Throttle;
 use replication::FollowerFetch;
 use types::{ErrorCode, NodeId};
+use wire::tags::{LOG_START_TAG, PURGED_OFFSET_TAG, REFERRAL_TAG};
 use wire::{FetchRequest, FetchResponse};
 
 use super::fetch::{self, Found, Slices};
@@ -299,7 +300,6 @@ fn respond(
             let gap_limits = gap_limits.and_then(|it| it.partition.gap_limits_from(slot.wanted.fetch_offset));
             let referral = slot.referral.take().filter(|_| matches!(found, Found::Data(_)));
             let mut response = fetch::partition_answer(slot.key.1, found, &mut slices);
-            // In the order of their tags.
             if let Some(purged) = purged {
                 response.unknown_tags.push(PURGED_OFFSET_TAG, purged);
             }

@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
-use replicas::partition::{Durability, LOG_START_TAG, LogStart, Partition, gaps};
+use replicas::partition::{Durability, LogStart, Partition, gaps};
 use replicas::scrub::READ_BYTES;
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};
 use types::ErrorCode;
+use wire::tags::LOG_START_TAG;
 use wire::{ReplicaQuery, ReplicaReport};
 
 use crate::request::Context;

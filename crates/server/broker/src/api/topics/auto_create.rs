@@ -11,7 +11,7 @@ use observe::Seldom;
 use replicas::controller_link::Routed;
 use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
-use wire::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
+use wire::{Api, CreateTopicsRequest, CreateTopicsResponse};
 
 use super::create_topics::new_topic;
 use crate::node::Node;
@@ -57,7 +57,7 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
             Routed::Here => None,
         }
     } else {
-        context.forward_version(*ApiKey::CreateTopics.stable_versions().end(), &request).await?
+        context.forward_version(*Api::CreateTopics.stable_versions().end(), &request).await?
     };
     if let Some(response) = remote {
         let topic = response.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;

@@ -55,7 +55,7 @@ async fn ask<R: Request>(client: &mut TcpStream, version: i16, request: &R) -> R
     send(client, version, request).await;
     let mut response = vec![0; client.read_u32().await.unwrap() as usize];
     client.read_exact(&mut response).await.unwrap();
-    frame::decode_response(response.into(), R::API, version).unwrap().1
+    frame::decode_response(response.into(), wire::Api::of::<R>(), version).unwrap().1
 }
 
 /// Creates the topic `t` with four partitions.

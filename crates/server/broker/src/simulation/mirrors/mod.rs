@@ -27,7 +27,7 @@ use vltava_client::ClientConfig;
 use wire::mirror_request::Setting;
 use wire::mirror_response::Topic;
 use wire::mirrors::Tagged;
-use wire::{ApiKey, DescribeActivityRequest, MirrorRequest, MirrorResponse};
+use wire::{Api, DescribeActivityRequest, MirrorRequest, MirrorResponse};
 
 use super::clients::{code, committer, is_passing, produce};
 use super::connection::Connection;
@@ -75,7 +75,7 @@ impl Transport for Foreign {
         let network = NETWORKS.with_borrow(|all| all[usize::from(self.0.contains(BACK))].clone());
         Box::pin(async move {
             let mut dialed = Dialer { network, node: FOREIGN_HOST }.dial(role, address).await?;
-            for (api, version) in [(ApiKey::Fetch, 11), (ApiKey::Metadata, 9)] {
+            for (api, version) in [(Api::Fetch, 11), (Api::Metadata, 9)] {
                 let keys = dialed.api_versions.api_keys.iter_mut();
                 keys.filter(|it| it.api_key == api.code() && self.0.ends_with(OLD_PROTOCOL))
                     .for_each(|it| it.max_version = version);

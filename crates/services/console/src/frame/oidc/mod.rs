@@ -15,12 +15,13 @@ use axum::response::{Html, IntoResponse, Redirect};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oauth2::{AuthorizationCode, CsrfToken, PkceCodeChallenge, PkceCodeVerifier, RefreshToken, Scope, TokenResponse};
-use runtime::Clock;
+use runtime::{Clock, Random};
 use serde::{Deserialize, Serialize};
+use types::Backoff;
 use vltava_client::ClientConfig;
 
 use self::provider::{Provider, token_error};
-pub(super) use self::settings::{Settings, is_key};
+pub(super) use self::settings::Settings;
 use super::layout::Head;
 use super::request::{SESSION_COOKIE, SIGN_ON_COOKIE, Visit};
 use super::session::User;
@@ -151,9 +152,12 @@ impl Renewal {
     /// Gets a new token after two thirds of the old one's lifetime. It retries during an outage, until it is dropped.
     pub(super) async fn renew(&mut self, client: &ClientConfig, lifetime: Duration, clock: &Clock) -> Option<User> {
         tokio::time::sleep(lifetime * 2 / 3).await;
+        let mut backoff = Backoff::constant(RETRY_INTERVAL);
         loop {
             match self.attempt(client, clock).await {
-                Err(error) if error.status.is_server_error() => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(error) if error.status.is_server_error() => {
+                    tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await
+                }
                 result => {
                     return result
                         .inspect_err(|error| tracing::info!(reason = ?error.message, "cannot renew a console session"))

@@ -2,14 +2,12 @@
 
 use std::net::IpAddr;
 
+use ::config::service::console::KEYS;
 use reqwest::Url;
 use vltava_http::{ConfigError, Properties};
 
 use super::CALLBACK;
-use crate::frame::config::{get, invalid};
-
-const KEYS: [&str; 6] =
-    ["oidc.issuer.url", "oidc.client.id", "oidc.client.secret", "oidc.redirect.url", "oidc.scopes", "oidc.token"];
+use crate::frame::config::{get, get_or_default, invalid};
 
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -24,13 +22,9 @@ pub(crate) struct Settings {
     pub(super) trust: Properties,
 }
 
-pub(crate) fn is_key(key: &str) -> bool {
-    KEYS.contains(&key) || key.starts_with("oidc.ssl.truststore.")
-}
-
 impl Settings {
     pub(crate) fn read(keys: &Properties) -> Result<Option<Settings>, ConfigError> {
-        if KEYS.iter().all(|key| get(keys, key).is_none()) {
+        if KEYS.names().filter(|key| key.starts_with("oidc.")).all(|key| get(keys, key).is_none()) {
             return Ok(None);
         }
         let required = |key: &str| get(keys, key).ok_or_else(|| ConfigError(format!("single sign-on needs `{key}`")));
@@ -48,7 +42,7 @@ impl Settings {
             client_secret: get(keys, "oidc.client.secret").map(str::to_owned),
             redirect,
             scopes: scopes.filter(|scope| !matches!(*scope, "" | "openid")).map(str::to_owned).collect(),
-            uses_id_token: match get(keys, "oidc.token").unwrap_or("access") {
+            uses_id_token: match get_or_default(keys, "oidc.token") {
                 "access" => false,
                 "id" => true,
                 text => return Err(invalid("oidc.token", text, "access or id")),

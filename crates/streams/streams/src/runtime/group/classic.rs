@@ -5,12 +5,13 @@
 //! uncommitted work. Members are static (KIP-345), so a restart gets its tasks back without a rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
+use runtime::Random;
 use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
+use types::Backoff;
 use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberError};
 use wire::JoinGroupResponse;
 
@@ -66,8 +67,7 @@ struct Classic<'a> {
     member: &'a mut Member,
     admin: Admin,
     group: ClassicMember,
-    /// The wait after the next retriable error.
-    backoff: Duration,
+    backoff: Backoff,
     /// A hash of the topics that each sub-topology uses.
     topology: u32,
     attempt: u64,
@@ -80,7 +80,8 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let config = &member.instance.config.consumer;
     let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
     let group = member.classic.insert(group.with_instance_id(&member.id)).clone();
-    let mut classic = Classic { member, admin, group, backoff: RETRY_BACKOFF, topology, attempt: 0 };
+    let backoff = Backoff::new(RETRY_BACKOFF, MAX_RETRY_BACKOFF);
+    let mut classic = Classic { member, admin, group, backoff, topology, attempt: 0 };
     let mut is_restart = true;
     loop {
         let Some((joined, assigned)) = classic.rebalance().await? else { continue };
@@ -103,9 +104,10 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
 }
 
 pub(super) async fn leave(group: &ClassicMember) -> Result<(), Fault> {
+    let mut backoff = Backoff::constant(RETRY_BACKOFF);
     loop {
         match group.leave("the stream thread is stopping").await {
-            Err(MemberError::Retriable(_)) => tokio::time::sleep(RETRY_BACKOFF).await,
+            Err(MemberError::Retriable(_)) => tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await,
             result => return result.map_err(|error| Fault::rejected(&error)),
         }
     }
@@ -139,15 +141,16 @@ impl Classic<'_> {
 
     /// Returns `None` after an error from which the member can recover.
     async fn check<T>(&mut self, result: Result<T, MemberError>) -> Result<Option<T>, Fault> {
-        let backoff = std::mem::replace(&mut self.backoff, RETRY_BACKOFF);
+        if !matches!(result, Err(MemberError::Retriable(_))) {
+            self.backoff.reset();
+        }
         match result {
             Ok(value) => return Ok(Some(value)),
             Err(MemberError::Rebalance) => {}
             Err(MemberError::Lost(code)) => self.member.lose(code).await,
             Err(MemberError::Retriable(reason)) => {
                 tracing::debug!(reason, "cannot reach the group coordinator");
-                tokio::time::sleep(backoff).await;
-                self.backoff = MAX_RETRY_BACKOFF.min(backoff * 2);
+                tokio::time::sleep(self.backoff.next_delay(Random::system().next_u64())).await;
             }
             Err(MemberError::Rejected(code @ ErrorCode::FencedInstanceId)) => {
                 let remedy = "Another instance uses a copy of this `state.dir`; start one with an empty directory.";

@@ -10,9 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::Random;
 use streams_plan::Assignment;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use types::Backoff;
 use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, ErrorCode, TopicPartition};
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
@@ -189,7 +191,7 @@ async fn send_counted<R: Request>(
     code: fn(&R::Response) -> i16,
     retries: &mut u64,
 ) -> Result<(ErrorCode, R::Response), Fault> {
-    let mut backoff = RETRY_BACKOFF / 4;
+    let mut backoff = Backoff::new(RETRY_BACKOFF / 4, MAX_RETRY_BACKOFF);
     loop {
         match link.send(request, max_version, timeout).await.map_err(Fault::from) {
             Ok(response) => match ErrorCode::from_code(code(&response)) {
@@ -201,8 +203,7 @@ async fn send_counted<R: Request>(
             Err(fault) => return Err(fault),
         }
         *retries += 1;
-        tokio::time::sleep(backoff).await;
-        backoff = MAX_RETRY_BACKOFF.min(backoff * 2);
+        tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
     }
 }
 

@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use runtime::Random;
 use streams_plan::{Assignment, Subtopology, TaskId};
 use tokio::time::Instant;
+use types::Backoff;
 use vltava_client::{AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution};
 use wire::streams_group_heartbeat_request as request;
 use wire::{
@@ -38,12 +40,13 @@ const MIN_HEARTBEAT_INTERVAL_MS: i32 = 10;
 
 /// Runs the membership. Returns a reason if the member cannot use a streams group.
 pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
+    let mut backoff = Backoff::constant(RETRY_BACKOFF);
     while let Err(error) = member.link.version::<StreamsGroupHeartbeatRequest>(0).await {
         if matches!(&error, CoordinatorError::Request(cause) if cause.code() == Some(ErrorCode::UnsupportedVersion)) {
             return Ok("the brokers do not support streams groups".to_owned());
         }
         match Fault::from(error) {
-            Fault::Retry(_) => tokio::time::sleep(RETRY_BACKOFF).await,
+            Fault::Retry(_) => tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await,
             fault => return Err(fault),
         }
     }

@@ -1,0 +1,47 @@
+//! The HTTP keys that the Schema Registry and Connect share.
+
+use super::Fallback::{Derived, Is, Unset};
+use super::{Row, Table, rows};
+
+/// The keys of an HTTP API and its access control.
+pub const KEYS: Table = Table { rows: ROWS, ignored: &[] };
+
+const ROWS: &[Row] = rows! {
+    "listeners" = Derived("the service's");
+        "`http://` and `https://` URLs."
+    "ssl.*" = Unset;
+        "Kafka's keys for stores, protocols, `ssl.client.auth` and `ssl.principal.mapping.rules`. The stores are read \
+         at the start."
+    "listeners.https.*" = Unset;
+        "The prefix for `ssl.*` keys of the `https` listeners."
+    "http.authentication" = Is("auto");
+        "`required`, `none` or `auto`: see [Security](#security)."
+    "authentication.method" = Unset;
+        "Confluent's key. With `http.authentication=auto`, any value but `NONE` requires authentication."
+    "http.authentication.bootstrap.servers" = Derived("that of the service's own connection");
+        "The SASL listener that verifies callers."
+    "http.authentication.security.protocol" = Derived("that of the service's own connection");
+        "The protocol of that listener."
+    "http.authentication.sasl.mechanism" = Derived("that of the service's own connection");
+        "The mechanism that verifies a password."
+    "http.authentication.cache.ms" = Is("30000");
+        "How long a verified password or token is remembered."
+    "http.authorization.refresh.ms" = Is("2000");
+        "The age at which a request reloads the ACLs."
+    "super.users" = Unset;
+        "Used if the broker does not show its own value, as with Apache Kafka."
+    "allow.everyone.if.no.acl.found" = Is("false");
+        "Used if the broker does not show its own value."
+    "sasl.oauthbearer.sub.claim.name" = Derived("the broker's");
+        "The claim that names a token's principal."
+    "http.allowed.hosts" = Unset;
+        "Names besides `localhost` that an unauthenticated loopback listener accepts in `Host`."
+    "access.control.allow.origin" = Unset;
+        "The origins of web pages that may call the service. Requests from others get 403."
+    "http.max.connections" = Is("1024");
+        "The maximum number of connections. At the limit, the longest idle one is closed."
+    "http.max.request.bytes" = Is("8388608");
+        "The maximum size of a request body."
+    "http.idle.timeout.ms" = Is("60000");
+        "The timeout for idle and slow clients."
+};
