@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use types::NodeId;
 use wire::update_features_request::FeatureUpdate as UpdatedFeature;
 use wire::{
-    Api, ApiKey, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
-    UnregisterControllerResponse, UpdateFeaturesRequest,
+    Api, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest,
 };
 
 use super::collect::CollectMap;
@@ -50,7 +50,7 @@ pub struct DescribedNode {
 pub struct NodeApiVersions {
     /// Where it is.
     pub address: String,
-    /// By API number, the versions it has. [`wire::ApiKey`] names those that this client knows.
+    /// By API number, the versions it has. [`wire::Api`] names those that this client knows.
     pub versions: BTreeMap<i16, RangeInclusive<i16>>,
     /// Its features.
     pub features: Features,

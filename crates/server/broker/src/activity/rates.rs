@@ -163,7 +163,7 @@ mod tests {
         partitions.elsewhere().bytes_in.add(500);
         let took = Duration::from_micros(3);
         let answered = Answered { version: 9, bytes: 1, took, worked: None, pause: Duration::ZERO };
-        requests.answered_to(false, Api::Produce.code(), &answered);
+        requests.answered_to(false, Api::Produce, &answered);
         next();
         let rows: Vec<_> = next().iter().map(|it| (it.at_ms, it.bytes_in_per_sec, it.produce_p99_micros)).collect();
         assert_eq!(rows, [(10_000, 50.0, 3), (20_000, 0.0, -1)]);
