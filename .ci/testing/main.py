@@ -1,0 +1,126 @@
+"""Runs the linters and the tests. docs/testing.md describes the steps, and what they install.
+
+Later steps still run after a failure. The exit code is 1 if any step failed. With CI=true, a skipped step or suite
+counts as a failure.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+
+from options import AREAS, ROOT, TARGET, Options
+from processes import Background
+from results import Result, summarize
+from steps import STEPS, Run, Step, downloads, linters
+from tools import search_path
+
+
+def parse_arguments() -> Options:
+    names = [step.name for step in STEPS]
+    parser = argparse.ArgumentParser(prog="./test", description=__doc__, allow_abbrev=False)
+    parser.add_argument("areas", nargs="*", metavar="AREA",
+                        help=f"run only the tests, lints and suites of these folders under crates: {', '.join(AREAS)}")
+    parser.add_argument("--fast", action="store_true",
+                        help="skip third-party clients (interop, cluster) and Apache Kafka (peer)")
+    parser.add_argument("--long", action="store_true",
+                        help="also run all seeds, the ignored tests, two hours of simulation "
+                             "(VLTAVA_SIMULATION_MINUTES) and the long steps")
+    parser.add_argument("--only", action="append", default=[], choices=names, metavar="STEP",
+                        help="run one step; may be repeated. The step `kubernetes` runs only with this flag")
+    parser.add_argument("--install", action="store_true",
+                        help="as root, install missing programs system-wide: with apt-get, and into /opt/vltava-test")
+    parser.add_argument("--list", action="store_true", help="list the steps")
+    arguments = parser.parse_intermixed_args()
+    if unknown := [area for area in arguments.areas if area not in AREAS]:
+        parser.error(f"unknown area {unknown[0]}; choose from {', '.join(AREAS)}")
+    if arguments.list:
+        print(*names, sep="\n")
+        sys.exit(0)
+    return Options(tuple(arguments.areas), tuple(arguments.only), arguments.fast, arguments.long, arguments.install)
+
+
+def run_step(step: Step, run: Run) -> Result:
+    result = Result(step.name)
+    if step.is_slow and run.options.fast:
+        result.skip(f"--fast; run `./test --only tools --only build --only {step.name}`")
+        return result
+    if step.needs_build and run.has_failed_build:
+        result.skip("the build failed; fix it, then run `./test` again")
+        return result
+    print(f"\n==== {step.name}: {step.headline}", flush=True)
+    started = time.monotonic()
+    try:
+        step.action(run, result)
+    except Exception:  # noqa: BLE001 (any error fails this step, and the later ones still run)
+        result.fail(traceback.format_exc())
+    if not (result.passed or result.failures or result.skips):
+        result.fail("the step checked nothing")
+    result.seconds = time.monotonic() - started
+    verdict = "FAILED" if result.failures else "passed" if result.passed else "skipped"
+    print(f"==== {step.name}: {verdict} after {result.seconds:.0f} s, {result.terminal.cpu_seconds:.0f} s of CPU")
+    return result
+
+
+def run_steps(steps: Sequence[Step], run: Run) -> list[Result]:
+    """Runs the steps in order. Downloads run beside `build` and `unit`, and the linters beside `unit` and the steps
+    that follow it and compile nothing."""
+    results: list[Result] = []
+    jobs: dict[str, Background] = {}
+
+    def wait_for(name: str) -> None:
+        if name in jobs and (times := jobs[name].wait(f"the {name}")):
+            results.append(Result(f"({name})"))
+            results[-1].seconds, results[-1].terminal.cpu_seconds = times
+
+    try:
+        for step in steps:
+            if step.name not in ("examples", "unit"):
+                wait_for("downloads")
+            if not step.overlaps_linters or (step.name == "python" and not run.python_library):
+                wait_for("linters")
+            if step.name in ("build", "unit") and not jobs and shutil.which("cargo"):
+                jobs = {"downloads": Background(downloads(run)), "linters": Background(linters(run))}
+                jobs["downloads"].start()
+                run.on_compiled = jobs["linters"].start
+            results.append(run_step(step, run))
+            run.has_failed_build |= step.name == "build" and bool(results[-1].failures)
+    finally:
+        for job in jobs.values():
+            job.end()
+    return results
+
+
+def main() -> int:
+    options = parse_arguments()
+    started = time.monotonic()
+    # An exception ends the running commands on its way out.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit(143))
+    os.environ["PATH"] = search_path(os.environ["PATH"])
+    os.environ["VLTAVA_INSTALL"] = str(options.install).lower()
+    # Incremental compilation makes a first build slower, so it stays off unless this tree already uses it.
+    if not any(Path(os.environ.get("CARGO_TARGET_DIR", TARGET)).glob("debug/incremental/*")):
+        os.environ.setdefault("CARGO_INCREMENTAL", "0")
+    steps = [step for step in STEPS if step.is_selected(options)]
+    with tempfile.TemporaryDirectory(prefix="vltava-test-") as scratch:
+        results = run_steps(steps, Run(options, Path(scratch), [step.name for step in steps]))
+    if any(result.failures for result in results):
+        for folder in (ROOT, tempfile.gettempdir()):
+            print(f"free space in {folder}: {shutil.disk_usage(folder).free >> 20} MiB")
+    return 0 if summarize(results, time.monotonic() - started) else 1
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,43 @@
+"""What a run of ./test is asked to do, and the areas that it can be limited to."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = ROOT / "target"
+
+# The folders under `crates`.
+AREAS = ("base", "cli", "client", "connect", "data", "protocol", "server", "services", "streams")
+# The areas that have suites in `interop`.
+SUITE_AREAS = ("cli", "client", "connect", "server", "services", "streams")
+# Packages that also test an area from outside its folder. The binary's tests kill brokers and fill their disks.
+OTHER_FOLDERS = {"server": ("crates/testkit", "crates/cli/cli", "bench"), "streams": ("python",)}
+
+
+@dataclass(frozen=True)
+class Options:
+    areas: tuple[str, ...] = ()
+    only: tuple[str, ...] = ()
+    fast: bool = False
+    long: bool = False
+    install: bool = False
+
+    def covers(self, areas: tuple[str, ...]) -> bool:
+        """Whether the run includes one of these areas."""
+        return not self.areas or any(area in self.areas for area in areas)
+
+    def includes(self, package: Path) -> bool:
+        """Whether the run includes the package in this folder."""
+        folders = [folder for area in self.areas for folder in (f"crates/{area}", *OTHER_FOLDERS.get(area, ()))]
+        return not self.areas or any(package.is_relative_to(ROOT / folder) for folder in folders)
+
+
+def is_ci() -> bool:
+    return os.environ.get("CI") == "true"
+
+
+def is_root() -> bool:
+    return os.geteuid() == 0

@@ -1,0 +1,101 @@
+"""Runs commands, each in a process group of its own, so that ./test can end all that they started."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import IO
+
+from options import ROOT
+
+Command = Sequence["str | Path"]
+
+
+def start(command: Command, stdout: IO[bytes] | int, stderr: int, cwd: Path = ROOT,
+          env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
+    # Not a new session: Linux may share the CPU among sessions, and `nice` would then have no effect.
+    return subprocess.Popen(command, cwd=cwd, env={**os.environ, **(env or {})}, stdin=subprocess.DEVNULL,
+                            stdout=stdout, stderr=stderr, preexec_fn=os.setpgrp)  # noqa: PLW1509 (no threads)
+
+
+def wait(process: subprocess.Popen[bytes]) -> float:
+    """Returns the CPU seconds of the process and of the children that it waited for."""
+    _, status, usage = os.wait4(process.pid, 0)
+    process.returncode = os.waitstatus_to_exitcode(status)
+    return usage.ru_utime + usage.ru_stime
+
+
+def end(process: subprocess.Popen[bytes]) -> None:
+    if process.returncode is None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGTERM)
+        process.wait()
+
+
+class Terminal:
+    """Runs the commands of one step and shows their output."""
+
+    def __init__(self) -> None:
+        self.cpu_seconds = 0.0
+        self.last_lines: deque[str] = deque(maxlen=30)
+
+    def print(self, text: str) -> None:
+        self.last_lines.extend(line for line in text.splitlines() if line.strip())
+        print(text, flush=True)
+
+    def run(self, command: Command, *, cwd: Path = ROOT, env: Mapping[str, str] | None = None,
+            stdout: Path | None = None, on_line: Callable[[str], None] | None = None) -> int:
+        """Returns the exit code. With `stdout`, that file gets the standard output."""
+        sys.stdout.flush()
+        if stdout:
+            with stdout.open("wb") as file:
+                process = start(command, file, subprocess.PIPE, cwd, env)
+        else:
+            process = start(command, subprocess.PIPE, subprocess.STDOUT, cwd, env)
+        try:
+            output = process.stdout or process.stderr
+            assert output
+            with output:
+                for raw in output:
+                    line = raw.decode(errors="replace").rstrip("\n")
+                    self.print(line)
+                    if on_line:
+                        on_line(line)
+            self.cpu_seconds += wait(process)
+        finally:
+            end(process)
+        return process.returncode
+
+
+class Background:
+    """Commands that run in order at the lowest priority, without output. Later steps repeat them and report errors."""
+
+    def __init__(self, commands: Sequence[Command]) -> None:
+        self.commands = commands
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        if self.commands and not self.process:
+            script = "; ".join(shlex.join(map(str, command)) for command in self.commands)
+            self.process = start(["nice", "-n", "19", "sh", "-c", script], subprocess.DEVNULL, subprocess.DEVNULL)
+
+    def wait(self, what: str) -> tuple[float, float] | None:
+        """Returns the seconds of waiting and the CPU seconds of the commands, if they were running."""
+        if not self.process or self.process.returncode is not None:
+            return None
+        print(f"\nwaiting for {what}", flush=True)
+        started = time.monotonic()
+        cpu_seconds = wait(self.process)
+        return time.monotonic() - started, cpu_seconds
+
+    def end(self) -> None:
+        if self.process:
+            end(self.process)

@@ -1,0 +1,144 @@
+"""Builds the workspace and runs its tests.
+
+Every test build selects the whole workspace. Another selection would turn on other features of the dependencies, and
+compile them again. An area only filters the tests.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from options import ROOT, Options
+from results import Result
+from tools import with_remedy
+
+WORKSPACE = ["--locked", "--workspace"]
+# Its tests share their database servers, which nextest would start again for each test.
+SHARED_SERVERS = "connectors"
+
+
+@dataclass(frozen=True)
+class Artifact:
+    """A compiled target of a package in this workspace."""
+
+    package: Path
+    name: str
+    file: Path
+    is_test: bool
+
+
+@cache
+def packages() -> dict[Path, str]:
+    """The name of each package, by its folder."""
+    command = ["cargo", "metadata", "--locked", "--no-deps", "--format-version", "1"]
+    metadata = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
+    return {Path(it["manifest_path"]).parent: it["name"] for it in metadata["packages"]}
+
+
+def selection(options: Options, everything: str) -> list[str]:
+    """Cargo's arguments for the packages of the run."""
+    if not options.areas:
+        return [everything]
+    return [word for folder, name in packages().items() if options.includes(folder) for word in ("-p", name)]
+
+
+def compile_targets(arguments: Sequence[str], scratch: Path, result: Result) -> list[Artifact] | None:
+    """Runs a cargo command that compiles. Returns None if it fails."""
+    output = scratch / "cargo.json"
+    code = result.terminal.run(["cargo", *arguments, "--message-format", "json-render-diagnostics"], stdout=output)
+    if code != 0:
+        result.fail(f"`cargo {' '.join(arguments)}` exited with {code}")
+        return None
+    messages = [json.loads(line) for line in output.read_text().splitlines() if line.startswith("{")]
+    return [
+        Artifact(Path(it["manifest_path"]).parent, it["target"]["name"], Path(it["executable"] or it["filenames"][0]),
+                 it["profile"]["test"])
+        for it in messages if it["reason"] == "compiler-artifact" and Path(it["manifest_path"]).parent in packages()
+    ]
+
+
+def form(options: Options) -> dict[str, str]:
+    """The variables that select the short or the long form of the tests, unless the user has set them."""
+    if options.long:
+        defaults = {"VLTAVA_SIMULATION_MINUTES": "120"}
+    elif os.environ.get("VLTAVA_SHORT", "true") == "true":
+        defaults = {"VLTAVA_SHORT": "true", "PROPTEST_CASES": "48"}
+    else:
+        defaults = {}
+    return {name: os.environ.get(name, value) for name, value in defaults.items()}
+
+
+@dataclass
+class Tests:
+    """One run of test binaries."""
+
+    binaries: Sequence[Artifact]
+    env: dict[str, str]
+    includes_ignored: bool
+    scratch: Path
+    result: Result
+
+    def run(self, on_compiled: Callable[[], None] = lambda: None) -> None:
+        """Calls `on_compiled` when no further cargo command follows."""
+        # `testkit::skipped` writes there, because a Rust test cannot report a skip to its harness.
+        skipped = self.scratch / f"{self.result.name}.skipped"
+        self.env["VLTAVA_SKIPPED"] = str(skipped)
+        isolated = [it for it in self.binaries if it.name != SHARED_SERVERS] if shutil.which("cargo-nextest") else []
+        if isolated:
+            self.nextest(isolated, on_compiled)
+        on_compiled()
+        for binary in self.binaries:
+            if binary not in isolated:
+                self.libtest(binary)
+        if skipped.exists():
+            self.read_skips(skipped)
+
+    def nextest(self, binaries: Sequence[Artifact], on_compiled: Callable[[], None]) -> None:
+        profile = "long" if self.includes_ignored else "default"
+        report = ROOT / "target/nextest" / profile / "junit.xml"
+        report.unlink(missing_ok=True)
+        command = ["cargo", "nextest", "run", *WORKSPACE, "--color", "never", "--profile", profile]
+        if self.includes_ignored:
+            command += ["--run-ignored", "all"]
+        for binary in binaries:
+            command += ["-E", f"package(={packages()[binary.package]}) & binary(={binary.name})"]
+        # Many tests of the short form wait for timers, so two run on each core.
+        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 2
+        threads = os.environ.get("NEXTEST_TEST_THREADS", str(cores * (2 if "VLTAVA_SHORT" in self.env else 1)))
+
+        def watch(line: str) -> None:
+            if line.lstrip().startswith("Starting "):
+                on_compiled()
+
+        code = self.result.terminal.run(command, env={**self.env, "NEXTEST_TEST_THREADS": threads}, on_line=watch)
+        self.result.read_reports(code, [report])
+
+    def libtest(self, binary: Artifact) -> None:
+        """Runs all tests of a binary in one process, as `cargo test` does."""
+        name = f"{packages()[binary.package]}::{binary.name}"
+        self.result.terminal.print(f"running {name}")
+        report = self.scratch / f"{name}.xml"
+        command = [str(binary.file), "-Z", "unstable-options", "--format", "junit"]
+        if self.includes_ignored:
+            command.append("--include-ignored")
+        # The harness writes JUnit XML only with RUSTC_BOOTSTRAP, which no compiler sees here.
+        env = {**self.env, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(binary.package)}
+        code = self.result.terminal.run(command, cwd=binary.package, env=env, stdout=report)
+        self.result.read_reports(code, [report], lambda _: name, is_libtest=True)
+
+    def read_skips(self, file: Path) -> None:
+        tests = defaultdict(list)
+        for line in sorted(set(file.read_text().splitlines())):
+            test, _, reason = line.partition(": ")
+            tests[reason].append(test)
+        for reason, names in tests.items():
+            more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+            self.result.skips.append(f"{self.result.name}/{names[0]}{more}: {with_remedy(reason)}")

@@ -1,0 +1,258 @@
+"""The steps of ./test: what each one runs, and when it is selected. docs/testing.md describes them."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from pathlib import Path
+
+import install
+import rust
+from options import AREAS, SUITE_AREAS, Options
+from processes import Command
+from results import Result
+from rust import WORKSPACE, Artifact
+
+BINARY = "target/debug/vltava"
+# The exit code of a script in deploy/checks that cannot run here. Its last line gives the reason.
+SKIPPED = 77
+CHECK_DEFAULT = ["cargo", "check", "--locked"]
+# With the services' packages selected too, the dependencies keep their features from CHECK_DEFAULT, and only the
+# crates of the command line are checked again.
+CHECK_PLAIN = [*CHECK_DEFAULT, "--no-default-features",
+               *(f"--package={it}" for it in ("vltava", "vltava-connect", "vltava-connectors", "registry", "console"))]
+
+
+@dataclass
+class Run:
+    """What the steps of one run share."""
+
+    options: Options
+    scratch: Path
+    selected: list[str] = field(default_factory=list)
+    has_failed_build: bool = False
+    python_library: Path | None = None
+    # Lets the linters start, which lock the build directory.
+    on_compiled: Callable[[], None] = lambda: None
+
+
+class When(Enum):
+    DEFAULT = auto()
+    LONG = auto()
+    NAMED = auto()
+
+
+@dataclass(frozen=True)
+class Step:
+    name: str
+    headline: str
+    action: Callable[[Run, Result], object]
+    areas: tuple[str, ...] = AREAS
+    when: When = When.DEFAULT
+    needs_build: bool = False
+    # It uses third-party clients or Apache Kafka, so --fast skips it.
+    is_slow: bool = False
+    # It compiles nothing, so the linters can keep running at the lowest priority.
+    overlaps_linters: bool = False
+
+    def is_selected(self, options: Options) -> bool:
+        if options.only:
+            return self.name in options.only
+        is_due = self.when is When.DEFAULT or (self.when is When.LONG and options.long)
+        return is_due and options.covers(self.areas)
+
+
+def command(*words: str) -> Callable[[Run, Result], object]:
+    return lambda _, result: result.check(words)
+
+
+def formatting(run: Run, result: Result) -> None:
+    result.check(["cargo", "fmt", *rust.selection(run.options, "--all"), "--check"])
+
+
+def build(run: Run, result: Result) -> None:
+    # The tests' binary has all connectors. One command for all tests keeps the cores busy.
+    targets = [] if "unit" in run.selected else ["--test", "cli"]
+    if rust.compile_targets(["test", *WORKSPACE, "--no-run", *targets], run.scratch, result) is None:
+        return
+    if "python" in run.selected:
+        # With a test among the targets, cargo selects the same features as above.
+        artifacts = rust.compile_targets(["build", *WORKSPACE, "--lib", "--test", "cli"], run.scratch, result)
+        if artifacts is None:
+            return
+        run.python_library = next(it.file for it in artifacts if it.name == "vltava_python")
+    result.passed += 1
+
+
+def test_binaries(run: Run, result: Result) -> list[Artifact]:
+    artifacts = rust.compile_targets(["test", *WORKSPACE, "--no-run"], run.scratch, result) or []
+    return [it for it in artifacts if it.is_test and run.options.includes(it.package)]
+
+
+def unit(run: Run, result: Result) -> None:
+    if binaries := test_binaries(run, result):
+        # rustdoc writes no JUnit XML, so the doc tests count as one. Their names start with their paths.
+        folders = [f"crates/{area}/" for area in run.options.areas]
+        ignored = ["--include-ignored"] if run.options.long else []
+        result.check(["cargo", "test", *WORKSPACE, "--no-fail-fast", "--doc", "--quiet", "--", *ignored, *folders])
+        rust.Tests(binaries, rust.form(run.options), run.options.long, run.scratch, result).run(run.on_compiled)
+
+
+def threads(run: Run, result: Result) -> None:
+    if binaries := [it for it in test_binaries(run, result) if it.name in ("testkit", "cli")]:
+        rust.Tests(binaries, {"TOKIO_WORKER_THREADS": "32"}, False, run.scratch, result).run()
+
+
+def clippy(options: Options) -> Command:
+    packages = rust.selection(options, "--workspace")
+    return ["cargo", "clippy", "--locked", *packages, "--all-targets", "--", "-D", "warnings"]
+
+
+def features(run: Run, result: Result) -> None:
+    for check in (CHECK_DEFAULT, CHECK_PLAIN):
+        # The flag `-D warnings` would compile all dependencies again.
+        warnings: list[str] = []
+        code = result.terminal.run([*check, "--color", "never"], on_line=warnings.append)
+        if code != 0 or any(line.startswith("warning: `") for line in warnings):
+            result.fail(f"`{' '.join(check)}` has errors or warnings")
+        else:
+            result.passed += 1
+    result.check([".ci/features", *(["--long"] if run.options.long else [])])
+
+
+def scripts(_: Run, result: Result) -> None:
+    result.check([".ci/lint/run"])
+    result.check(["python3", "-B", "-m", "unittest", "discover", "--quiet", "--buffer", "-s", ".ci/testing"])
+
+
+def python_package(run: Run, result: Result) -> None:
+    report = run.scratch / f"{result.name}.xml"
+    flags = ["--pip"] if result.name == "pip" else [f"--library={run.python_library}"] if run.python_library else []
+    code = result.terminal.run(["python/check", *flags, "--", f"--junitxml={report}"])
+    result.read_reports(code, [report], lambda _: "python")
+
+
+def deployment(_: Run, result: Result) -> None:
+    code = result.terminal.run([f"deploy/checks/{result.name}"])
+    if code == SKIPPED:
+        reason = result.terminal.last_lines[-1].removeprefix("skipped: ")
+        result.skip(reason if "./test" in reason else f"{reason}; then run `./test --only {result.name}`")
+    elif code == 0:
+        result.passed += 1
+    else:
+        result.fail(f"deploy/checks/{result.name} exited with {code}")
+
+
+def suite_areas(options: Options) -> list[str]:
+    return [f"--area={area}" for area in options.areas if area in SUITE_AREAS]
+
+
+def suites(run: Run, result: Result, *arguments: str) -> None:
+    reports = run.scratch / result.name
+    reports.mkdir()
+    code = result.terminal.run(["interop/run", "--binary", BINARY, "--junit", reports, *arguments])
+    result.read_reports(code, sorted(reports.glob("*.xml")), lambda file: f"interop::{file.stem}")
+
+
+def interop(run: Run, result: Result) -> None:
+    suites(run, result, *suite_areas(run.options), *(["--long"] if run.options.long else []))
+
+
+def cluster(run: Run, result: Result) -> None:
+    suites(run, result, "--nodes", "3", "--long" if run.options.long else "--short")
+
+
+def peer(run: Run, result: Result) -> None:
+    if shutil.which("java") and shutil.which("mvn"):
+        suites(run, result, "--against", "kafka", "vltava-client", *(["kafka-tools"] if run.options.long else []))
+    else:
+        result.skip("Java or Maven is not installed; run `./test --only tools`")
+
+
+def release(_: Run, result: Result) -> None:
+    if result.check(["cargo", "clippy", "--locked", "--", "-D", "warnings"]):
+        result.check(["cargo", "build", "--locked", "--release"])
+
+
+def fuzz(_: Run, result: Result) -> None:
+    if subprocess.run(["cargo", "+nightly", "--version"], capture_output=True, check=False).returncode == 0:
+        result.check(["fuzz/run", "60"])
+    else:
+        result.skip("the nightly toolchain is not installed; run `rustup toolchain install nightly`")
+
+
+def canaries(_: Run, result: Result) -> None:
+    tests = ["cargo", "test", "--locked", "-p", "vltava", "--features", "canaries", "--test", "cli"]
+    if result.check([*tests, "canaries::", "--", "--nocapture"]):
+        result.check([*tests, "--", "--ignored", "while_the_clock_jumps"])
+
+
+def elsewhere(target: str) -> Callable[[Run, Result], object]:
+    def check(_: Run, result: Result) -> None:
+        if shutil.which("rustup"):
+            result.check([".ci/elsewhere", target])
+        else:
+            result.skip("rustup is not installed; see https://rustup.rs")
+
+    return check
+
+
+SERVER = ("server",)
+# A step with these areas runs only if no area is named.
+WHOLE_TREE = ()
+
+STEPS = (
+    Step("tools", "required tools", lambda run, result: install.set_up(run.options, result)),
+    Step("format", "cargo fmt --check", formatting),
+    Step("build", "the tests, and the binary for the later steps", build),
+    Step("examples", "released examples compile unchanged", command(".ci/examples"), ("client", "streams")),
+    Step("unit", "the Rust tests", unit, needs_build=True),
+    Step("python", "the Python wheel in a new virtual environment", python_package, ("streams",), needs_build=True,
+         overlaps_linters=True),
+    Step("chart", "the Helm chart and its node configurations", deployment, ("cli",), needs_build=True,
+         overlaps_linters=True),
+    Step("operations", "staged security changes, probes, signals and IPv6", deployment, ("server", "cli"),
+         needs_build=True, overlaps_linters=True),
+    Step("cluster", "third-party clients against three nodes", cluster, SERVER, needs_build=True, is_slow=True,
+         overlaps_linters=True),
+    Step("lint", "cargo clippy, warnings are errors", lambda run, result: result.check(clippy(run.options))),
+    Step("features", "the builds with the default features and with none", features, ("cli",)),
+    Step("scripts", "ruff, mypy, shellcheck and the tests of ./test", scripts, SUITE_AREAS),
+    Step("upgrade", "a rolling upgrade from an earlier commit", deployment, SERVER, When.LONG, needs_build=True),
+    Step("interop", "third-party clients and servers", interop, SUITE_AREAS, needs_build=True, is_slow=True),
+    Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
+    Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
+    Step("release", "cargo build --release", release, ("cli",), When.LONG),
+    Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
+    Step("fuzz", "every parser, 60 seconds each", fuzz, ("protocol", "server"), When.LONG),
+    Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),
+    Step("macos", "compile check for macOS", elsewhere("aarch64-apple-darwin"), WHOLE_TREE, When.LONG),
+    Step("arm", "compile check for Linux on ARM", elsewhere("aarch64-unknown-linux-gnu"), WHOLE_TREE, When.LONG),
+    Step("dependencies", "licenses and duplicate crates", command(".ci/dependencies")),
+    Step("kubernetes", "the image and the chart on a Kubernetes node", deployment, WHOLE_TREE, When.NAMED),
+)
+
+
+def downloads(run: Run) -> list[Command]:
+    """Installs the libraries of later steps, while the workspace compiles."""
+    commands: list[Command] = []
+    if "python" in run.selected:
+        commands.append(["python/check", "--prepare"])
+    if "interop" in run.selected and not run.options.fast:
+        commands.append(["interop/run", "--prepare", *suite_areas(run.options)])
+    return commands
+
+
+def linters(run: Run) -> list[Command]:
+    """Does the work of later steps, in the time that the tests spend waiting."""
+    commands: list[Command] = []
+    if "lint" in run.selected:
+        commands.append(clippy(run.options))
+    if "features" in run.selected:
+        commands += [CHECK_DEFAULT, CHECK_PLAIN]
+    if "scripts" in run.selected:
+        commands.append([".ci/lint/run"])
+    return commands
