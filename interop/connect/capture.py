@@ -3,8 +3,8 @@
 import re
 from collections.abc import Mapping
 
-from servers import wait_for
-from sides import Observations, Side
+from connect.sides import Observations, Side
+from harness.waiting import wait_for
 
 # A column's type, a typical value, and an extreme one.
 COLUMNS = [

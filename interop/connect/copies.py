@@ -1,4 +1,4 @@
-"""The copy equals the source: change capture feeds the SQL sink through each converter. Run `interop/run copies`.
+"""The copy equals the source: change capture feeds the SQL sink through each converter.
 
 Every statement of the application must succeed. Values must arrive unchanged, except in the table `edges` and in the
 mode `lossy`, where a task's status may name the column instead. $SEED chooses other tables and changes.
@@ -8,16 +8,15 @@ import contextlib
 import itertools
 import json
 import os
-import signal
-import sys
-import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 
-from copy_tables import LAST, PRELUDE, generate
-from servers import CheckError, Node, Postgres, Server, Worker, wait_for
+from connect.copy_tables import LAST, generate
+from connect.servers import Postgres, Worker
+from harness.environment import IS_LONG
+from harness.expectations import CheckError, expect_equal
+from harness.waiting import wait_for
 
 VERSIONS = [13, 18]
 NULLS = {"ignore.default.for.nullables": True}
@@ -70,7 +69,7 @@ class Pipeline:
 
     def rejects(self, more: Mapping[str, object], reason: str) -> None:
         response = self.worker.request("PUT", f"/connectors/{self.source}/config", self.config(more))
-        expect((response.status, reason in str(response.body)), (400, True), str(response.body))
+        expect_equal(str(response.body), (response.status, reason in str(response.body)), (400, True))
 
     def write_copy(self, tables: list[str], more: Mapping[str, object]) -> None:
         self.worker.create(self.copy, {
@@ -86,11 +85,6 @@ class Pipeline:
         """The text of all values, by table and row number."""
         query = "".join(f"SELECT json_build_array('{it}', hstore(t)) FROM {it} t;" for it in tables)
         return {(table, row["n"]): row for table, row in map(json.loads, self.postgres.sql(query, database))}
-
-
-def expect(found: object, wanted: object, what: str) -> None:
-    if found != wanted:
-        raise CheckError(f"{what}: found {found}, expected {wanted}")
 
 
 def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str) -> None:
@@ -109,7 +103,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
     # Small batches separate the records of some key updates.
     pipeline.write_copy(list(tables), {**converters, "consumer.override.max.poll.records": 7})
     source, copy = (pipeline.rows(database, list(tables)) for database in [pipeline.source, pipeline.copy])
-    expect(source.keys() ^ copy.keys(), set(), "rows on one side only")
+    expect_equal("rows on one side only", source.keys() ^ copy.keys(), set())
     wrong, reported = set(), set()
     for (table, number), row in source.items():
         for column, value in row.items():
@@ -121,7 +115,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str)
                 reported.add(f"public.{table}.{column} ")
             else:
                 wrong.add(f"{table}.{column} ({kind}): {value!r:.200} became {copied!r:.200}")
-    expect(sorted(wrong), [], "changed values")
+    expect_equal("changed values", sorted(wrong), [])
     for subject in reported:
         pipeline.wait_for_status(subject)
 
@@ -149,7 +143,7 @@ def later_tables_stay_writable(pipeline: Pipeline) -> None:
         CREATE TABLE a (n int); ALTER TABLE a ADD PRIMARY KEY (n);
         CREATE TABLE b (n int); ALTER TABLE b REPLICA IDENTITY FULL; ALTER TABLE b ADD PRIMARY KEY (n);
         SELECT relreplident FROM pg_class WHERE relname IN ('a', 'b') ORDER BY relname""")
-    expect(identities, ["d", "f"], "identities after adding primary keys")
+    expect_equal("identities after adding primary keys", identities, ["d", "f"])
 
 
 def harmful_settings_are_rejected(pipeline: Pipeline) -> None:
@@ -179,7 +173,7 @@ def generated_key_is_whole_or_rejected(pipeline: Pipeline) -> None:
     pipeline.capture({})
     pipeline.sql(f"DELETE FROM t WHERE n = 1; UPDATE t SET n = {LAST} WHERE n = 2")
     pipeline.write_copy(["t"], {})
-    expect(pipeline.rows(pipeline.copy, ["t"]), pipeline.rows(pipeline.source, ["t"]), "the copy")
+    expect_equal("the copy", pipeline.rows(pipeline.copy, ["t"]), pipeline.rows(pipeline.source, ["t"]))
 
 
 def gaps_are_reported(pipeline: Pipeline) -> None:
@@ -204,12 +198,11 @@ def gaps_are_reported(pipeline: Pipeline) -> None:
         pipeline.wait_for_status(f"public.{subject}")
 
 
-def checks(version: int) -> Iterator[tuple[str, Callable[[Pipeline], None]]]:
+def scenarios(version: int) -> Iterator[tuple[str, Callable[[Pipeline], None]]]:
     for check in [later_tables_stay_writable, harmful_settings_are_rejected, generated_key_is_whole_or_rejected,
                   gaps_are_reported]:
         yield check.__name__, check
-    is_long = os.environ.get("LONG") == "true"
-    converters = list(CONVERTERS) * 6 if is_long else list(CONVERTERS)[VERSIONS.index(version)::2]
+    converters = list(CONVERTERS) * 6 if IS_LONG else list(CONVERTERS)[VERSIONS.index(version)::2]
     first = int(os.environ.get("SEED", "1")) * 1000 + version * 50
     for seed, converter in enumerate(converters, first):
         mode = list(MODES)[seed % len(MODES)]
@@ -231,35 +224,3 @@ def open_pipeline(worker: Worker, postgres: Postgres, version: int, registry: st
             worker.request("DELETE", f"/connectors/{name}")
         wait_for("the slot's release", lambda: not postgres.sql("SELECT 1 FROM pg_replication_slots WHERE active"))
         postgres.sql("".join(f"DROP DATABASE {name} (FORCE);" for name in names))
-
-
-def main() -> int:
-    """Runs the checks whose lines contain all arguments."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    failures = 0
-    with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="copies-")))
-        registry = stack.enter_context(contextlib.closing(Server("registry", folder))).address
-        node = stack.enter_context(Node(folder, {"vltava.durability": "kafka", "vltava.registry.listener": registry,
-                                                 "vltava.registry.schema.compatibility.level": "none"}))
-        worker = stack.enter_context(Worker(folder, node, "copies", {"vltava.task.restart.max.attempts": 0}))
-        for version in VERSIONS:
-            programs = Path(os.environ["POSTGRES_VERSIONS"], f"postgresql-{version}/bin")
-            with Postgres(name=f"postgres-{version}", programs=programs) as postgres:
-                postgres.sql(PRELUDE, "template1")
-                for name, check in checks(version):
-                    line = f"PostgreSQL {version}: {name}"
-                    if not all(word in line for word in sys.argv[1:]):
-                        continue
-                    try:
-                        with open_pipeline(worker, postgres, version, f"http://{registry}") as pipeline:
-                            check(pipeline)
-                        print(f"right {line}", flush=True)
-                    except CheckError as error:
-                        failures += 1
-                        print(f"WRONG {line}: {error}", flush=True)
-    return 1 if failures else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

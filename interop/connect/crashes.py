@@ -9,7 +9,6 @@ Each update adds one to the row's version, so the events of a row show every los
 """
 
 import json
-import os
 import random
 import signal
 import threading
@@ -19,13 +18,17 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from lake import Minio
-from servers import CheckError, Node, Postgres, Worker, wait_for
-from topics import Reader, create_topic, expect
+from connect.lake import Minio
+from connect.servers import Postgres, Worker
+from harness.environment import IS_LONG
+from harness.expectations import CheckError, expect
+from harness.node import Node, SingleNode
+from harness.topics import Reader, create_topic
+from harness.waiting import wait_for
 
 ROWS, STAGE_ROWS, PARTITIONS = 10_000, 2_500, 3
 # `interop/run --long` adds failures at random moments, which overlap with the recovery from earlier ones.
-RANDOM_FAILURES = 25 if os.environ.get("LONG") == "true" else 0
+RANDOM_FAILURES = 25 if IS_LONG else 0
 SHORT_SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
 QUICK_RECOVERY = {
     **SHORT_SESSIONS,
@@ -169,7 +172,7 @@ class Scenario:
     def __init__(self, stack: ExitStack, folder: Path) -> None:
         self.minio = stack.enter_context(Minio(folder, "crashes-minio"))
         self.postgres = stack.enter_context(Postgres(POSTGRES_SETTINGS, "crashes-postgres"))
-        self.node = stack.enter_context(Node(folder, NODE_SETTINGS, "crashes-node"))
+        self.node = stack.enter_context(SingleNode(folder, NODE_SETTINGS, "crashes-node"))
         self.postgres.sql(SCHEMA)
         self.once = Pipeline(stack, folder, self.node, "once", is_exactly_once=True)
         self.least = Pipeline(stack, folder, self.node, "least", is_exactly_once=False)

@@ -7,8 +7,8 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from samples import BYTES, SHAPES, VALUES, Sample, envelope, fields, of
-from sides import Observations, Record, Side
+from connect.samples import BYTES, SHAPES, VALUES, Sample, envelope, fields, of
+from connect.sides import Observations, Record, Side
 
 CONNECT = "org.apache.kafka.connect"
 FIRST_TIMESTAMP = 1709168523000

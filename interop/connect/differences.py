@@ -1,12 +1,14 @@
-"""Finds and prints the differences between the observations of two sides."""
+"""Finds the differences between the observations of two sides."""
 
 import json
 import re
 from collections.abc import Iterator
 from typing import Any
 
-from known import KNOWN
-from sides import Observations
+from connect.known import KNOWN
+from connect.sides import Observations
+from harness.checks import Checks
+from harness.expectations import expect
 
 MAX_SHOWN_DIFFERENCES = 10
 ABSENT = "(absent)"
@@ -57,10 +59,10 @@ def unintended(first: Observations, second: Observations) -> dict[str, list[str]
     return groups
 
 
-def report(part: str, first: Observations, second: Observations) -> bool:
+def compare_observations(checks: Checks, part: str, first: Observations, second: Observations) -> None:
+    """Makes one check of each group of cases."""
     groups = unintended(first, second)
+    expect(groups, f"{part} has no observations")
     for group, lines in groups.items():
-        print("DIFFERENT" if lines else "same", f"{part}: {group}", flush=True)
-        for line in lines[:MAX_SHOWN_DIFFERENCES]:
-            print(f"    {line:.600}")
-    return bool(groups) and not any(groups.values())
+        shown = "".join(f"\n    {line:.600}" for line in lines[:MAX_SHOWN_DIFFERENCES])
+        checks.verify(f"{part}: {group}", not lines, shown)

@@ -10,10 +10,13 @@ from pathlib import Path
 import fastavro  # type: ignore[import-not-found]
 import pyarrow.parquet  # type: ignore[import-not-found]
 
-from crashes import NODE_SETTINGS, QUICK_RECOVERY
-from lake import Minio
-from servers import Node, Postgres, Worker, wait_for
-from topics import Reader, create_topic, expect
+from connect.crashes import NODE_SETTINGS, QUICK_RECOVERY
+from connect.lake import Minio
+from connect.servers import Postgres, Worker
+from harness.expectations import expect
+from harness.node import Node, SingleNode
+from harness.topics import Reader, create_topic
+from harness.waiting import wait_for
 
 TYPES = """
 CREATE TABLE types (id int PRIMARY KEY, small smallint, big bigint, ratio float8, flag boolean, name text, data bytea,
@@ -90,14 +93,14 @@ def check_dropped_slot(node: Node, worker: Worker, postgres: Postgres) -> None:
 
 
 def check(folder: Path, passed: Callable[[str], None]) -> None:
-    node = Node(folder, NODE_SETTINGS, "in-node")
+    node = SingleNode(folder, NODE_SETTINGS, "in-node")
     # This worker is never started. It reserves the port, and sends the requests.
     worker = Worker(folder, node, "unused", name="in-node-worker")
     settings = {**QUICK_RECOVERY, "listener": worker.address, "exactly.once.source.support": "enabled",
                 # A restarted worker waits for the transaction that its kill has left open.
                 "producer.transaction.timeout.ms": 20_000,
                 "offset.storage.partitions": 2, "consumer.isolation.level": "read_committed"}
-    node.command += [f"--set=vltava.connect.{key}={value}" for key, value in settings.items()]
+    node.command = [*node.command_line(), *(f"--set=vltava.connect.{key}={value}" for key, value in settings.items())]
     with node, Postgres(name="in-node-postgres") as postgres, Minio(folder, "in-node-minio") as minio:
         wait_for("the node's worker", worker.is_ready)
         check_killed_node(node, worker)

@@ -9,7 +9,8 @@ from pathlib import Path
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
-from servers import CheckError, Server
+from harness.expectations import CheckError
+from harness.server import Server
 
 BUCKET, ACCESS_KEY, SECRET_KEY = "lake", "tutorial", "tutorial-secret"
 

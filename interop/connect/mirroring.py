@@ -6,9 +6,14 @@ from pathlib import Path
 
 import confluent_kafka
 
-from crashes import NODE_SETTINGS, SHORT_SESSIONS, task_owners
-from servers import VLTAVA, Node, Worker, wait_for, write_properties
-from topics import Reader, Record, client_settings, consumer, create_topic, expect, position
+from connect.crashes import NODE_SETTINGS, SHORT_SESSIONS, task_owners
+from connect.servers import Worker
+from harness.environment import VLTAVA
+from harness.expectations import expect
+from harness.node import Node, SingleNode
+from harness.server import write_properties
+from harness.topics import Reader, Record, client_settings, consumer, create_topic, position
+from harness.waiting import wait_for
 
 PARTITIONS = 2
 INTERVALS = ["refresh.topics", "refresh.groups", "emit.checkpoints", "sync.group.offsets"]
@@ -74,7 +79,8 @@ def check_group_moves(source: Node, target: Node, originals: list[Record], copie
 
 
 def check(folder: Path, passed: Callable[[str], None]) -> None:
-    with Node(folder, NODE_SETTINGS, "mirror-a") as source, Node(folder, NODE_SETTINGS, "mirror-b") as target:
+    with (SingleNode(folder, NODE_SETTINGS, "mirror-a") as source,
+          SingleNode(folder, NODE_SETTINGS, "mirror-b") as target):
         create_topic(source, "orders", PARTITIONS)
         write_orders(source, range(15))
         with (MirrorMaker(folder, source, target, "mirror-maker-1") as first,

@@ -1,30 +1,18 @@
-"""Captures real MySQL and MariaDB servers. Prints `right` or `WRONG` for each scenario.
-
-    interop/run mysql
-    SEED=7 MYSQL_KINDS=mariadb MYSQL_SCENARIOS=types,kills interop/run --long mysql
-"""
+"""The scenarios of MySQL and MariaDB change capture. `test_mysql.py` runs them."""
 
 import json
 import os
-import sys
-import tempfile
-import time
-import traceback
 from collections.abc import Callable
-from contextlib import closing
-from pathlib import Path
 
-import mysql_ddl
-import mysql_edges
-import mysql_failures
-from crashes import NODE_SETTINGS, QUICK_RECOVERY
-from mysql_failures import TABLE
-from mysql_servers import KINDS, MySql, Pipeline, Session, manual, numbers
-from mysql_tables import LOSSLESS, Generator, Table
-from servers import Node, Worker, wait_for
-from topics import expect
+from connect import mysql_ddl, mysql_edges, mysql_failures
+from connect.crashes import QUICK_RECOVERY
+from connect.mysql_failures import TABLE
+from connect.mysql_servers import Pipeline, Session, manual, numbers
+from connect.mysql_tables import LOSSLESS, Generator, Table
+from harness.environment import IS_LONG
+from harness.expectations import expect
+from harness.waiting import wait_for
 
-IS_LONG = os.environ.get("LONG") == "true"
 SEED = int(os.environ.get("SEED") or 1)
 SETTINGS = {**QUICK_RECOVERY, "key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false",
             "value.converter.replace.null.with.default": "false", "value.converter.decimal.format": "numeric",
@@ -248,26 +236,3 @@ SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, setti
                                            mysql_edges.swapped]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_failures.SCENARIOS]
-
-
-def main() -> int:
-    names, failures = os.environ.get("MYSQL_SCENARIOS"), 0
-    chosen = [it for it in ALL if it.__name__ in names.split(",")] if names else ALL if IS_LONG else SHORT
-    for kind in KINDS:
-        with (tempfile.TemporaryDirectory(prefix="mysql-") as name, MySql(Path(name), kind) as server,
-              Node(Path(name), NODE_SETTINGS | {"vltava.durability": "kafka"}, f"{kind}-node") as node,
-              Worker(Path(name), node, "capture", SETTINGS, f"{kind}-worker") as worker):
-            server.sql(manual("sql"))
-            for scenario in chosen:
-                started, verdict, text = time.monotonic(), "right", scenario.__doc__
-                with closing(Pipeline(scenario.__name__, server, node, worker)) as pipeline:
-                    try:
-                        scenario(pipeline)
-                    except Exception:  # noqa: BLE001 - the other scenarios must still run
-                        verdict, text, failures = "WRONG", f"{traceback.format_exc()}{pipeline.task()}", failures + 1
-                print(f"{verdict} {kind} {scenario.__name__} in {time.monotonic() - started:.0f} s: {text}", flush=True)
-    return 1 if failures or not chosen else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -3,9 +3,9 @@
 import re
 from collections.abc import Callable
 
-from mysql_servers import Pipeline
-from servers import wait_for
-from topics import expect
+from connect.mysql_servers import Pipeline
+from harness.expectations import expect
+from harness.waiting import wait_for
 
 ACCEPTED = "inexact.copy.accepted.ddl"
 STRICT = {"inexact.copy.handling.mode": "strict"}

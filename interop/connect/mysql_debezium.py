@@ -5,17 +5,19 @@ Both workers read the same database, so binlog positions and the times of change
 
 import json
 import re
-import sys
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from capture import UNWRAP
-from differences import report
-from mysql_servers import DEBEZIUM, KINDS, MySql, history, manual
-from servers import LOGS, ApacheWorker, Node, Worker, wait_for
-from sides import Observations, Observer
+from connect.capture import UNWRAP
+from connect.differences import compare_observations
+from connect.mysql_servers import DEBEZIUM, MySql, history, manual
+from connect.servers import ApacheWorker, Worker
+from connect.sides import Observations, Observer
+from harness.checks import Checks
+from harness.environment import LOGS
+from harness.node import SingleNode
+from harness.waiting import wait_for
 
 # A column's type, a typical value, and an extreme one.
 COLUMNS = [
@@ -126,10 +128,9 @@ def observe(side: Observer, server: MySql, number: int) -> Observations:
     return seen
 
 
-def compare(kind: str, stack: ExitStack) -> bool:
-    folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="mysql-debezium-")))
+def compare(kind: str, folder: Path, stack: ExitStack, checks: Checks) -> None:
     server = stack.enter_context(MySql(folder, kind))
-    node = stack.enter_context(Node(folder, {"vltava.durability": "kafka"}))
+    node = stack.enter_context(SingleNode(folder, {"vltava.durability": "kafka"}))
     server.sql(manual("sql") + schema(kind) + changes(kind, 0))
     sides = [Observer("side1", stack.enter_context(ApacheWorker(folder, node, "side1", DEBEZIUM)), node),
              Observer("side2", stack.enter_context(Worker(folder, node, "side2")), node)]
@@ -141,21 +142,9 @@ def compare(kind: str, stack: ExitStack) -> bool:
         wait_for_round(side, 0)
     server.sql(changes(kind, 1), "shop")
     before = [observe(side, server, 1) for side in sides]
-    is_same = report("capture", *before)
+    compare_observations(checks, "capture", *before)
     sides[0].worker.stop()
     server.sql(changes(kind, 2), "shop")
     sides[0].worker = stack.enter_context(Worker(folder, node, "side1", name="successor"))
     after = [{case: it for case, it in observe(side, server, 2).items() if case not in before[1]} for side in sides]
-    return report("takeover", *after) and is_same
-
-
-def main() -> int:
-    results = []
-    for kind in KINDS:
-        with ExitStack() as stack:
-            results.append(compare(kind, stack))
-    return 0 if all(results) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    compare_observations(checks, "takeover", *after)

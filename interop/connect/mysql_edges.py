@@ -7,13 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
-from mysql_debezium import COLUMNS as TYPICAL
-from mysql_debezium import WITHOUT_DEFAULT
-from mysql_failures import TABLE, exactly_once
-from mysql_servers import Pipeline, Session, numbers
-from mysql_tables import LOSSLESS
-from servers import wait_for
-from topics import expect
+from connect.mysql_debezium import COLUMNS as TYPICAL
+from connect.mysql_debezium import WITHOUT_DEFAULT
+from connect.mysql_failures import TABLE, exactly_once
+from connect.mysql_servers import Pipeline, Session, numbers
+from connect.mysql_tables import LOSSLESS
+from harness.expectations import expect
+from harness.waiting import wait_for
 
 TEXTS = r"''|'a'|'a\t'|'a\0'|'a '|'A'|'ä'|'ae'|'af'|'ß'|'ss'|'ch'|'h'|'i'|'?'|'😀'|'😁'|'_'|'ก'|'เก'|'中'"
 DATES = "0|'0000-01-01'|'2024-00-00'|'2024-02-00'|'2024-02-29'|'2024-02-31'|'2024-03-01'|'9999-12-31'"

@@ -8,9 +8,10 @@ from random import Random
 
 import pymysql  # type: ignore[import-untyped,unused-ignore]
 
-from mysql_servers import MySql, Pipeline, Session, numbers
-from servers import Server, wait_for
-from topics import expect
+from connect.mysql_servers import MySql, Pipeline, Session, numbers
+from harness.expectations import expect
+from harness.server import Server
+from harness.waiting import wait_for
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int, note text)"
 ROWS = 3000

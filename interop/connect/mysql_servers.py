@@ -11,15 +11,20 @@ from typing import Any, Self
 
 import pymysql  # type: ignore[import-untyped,unused-ignore]
 
-from servers import APACHE, HERE, TIMEOUT_SECONDS, VLTAVA, Node, Server, Worker, wait_for
-from topics import Reader, expect
+from connect.servers import APACHE, Worker
+from harness.environment import ROOT, VLTAVA, installed
+from harness.expectations import expect
+from harness.node import Node
+from harness.server import Server
+from harness.topics import Reader
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 CLASSES = {"mysql": "io.debezium.connector.mysql.MySqlConnector",
            "mariadb": "io.debezium.connector.mariadb.MariaDbConnector"}
 KINDS = (os.environ.get("MYSQL_KINDS") or ",".join(CLASSES)).split(",")
 # Apache's worker takes the directory `libs` in it as one plug-in.
 DEBEZIUM = {"plugin.path": APACHE.parent / "debezium-mysql"}
-MANUAL = HERE.parent.parent / "docs/connectors/mysql.md"
+MANUAL = ROOT / "docs/connectors/mysql.md"
 SERVER_IDS = itertools.count(1)
 
 
@@ -67,7 +72,7 @@ class MySql(Server):
                        "--skip-test-db"]
             self.command += ["--binlog-format=ROW", "--log-slave-updates"]
         else:
-            self.command = [os.environ["MYSQLD"], *options, "--innodb-redo-log-capacity=32M"]
+            self.command = [str(installed("mysql/bin/mysqld")), *options, "--innodb-redo-log-capacity=32M"]
             install = [*self.command, "--initialize-insecure"]
             self.command += ["--mysqlx=OFF", "--gtid-mode=ON", "--enforce-gtid-consistency"]
         if origin:

@@ -8,10 +8,22 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from mysql_servers import DEBEZIUM, MySql, history, manual, numbers
-from servers import ApacheWorker, Node, Worker, wait_for
-from speed import APACHE_JVM, FLAT, RUN_TIMEOUT_SECONDS, SCALE, SETTINGS, TRANSACTION_ROWS, cpu_seconds, megabytes
-from topics import command, consumer, create_topic, expect, position
+from connect.mysql_servers import DEBEZIUM, MySql, history, manual, numbers
+from connect.servers import ApacheWorker, Worker
+from connect.speed import (
+    APACHE_JVM,
+    FLAT,
+    RUN_TIMEOUT_SECONDS,
+    SCALE,
+    SETTINGS,
+    TRANSACTION_ROWS,
+    cpu_seconds,
+    megabytes,
+)
+from harness.expectations import expect
+from harness.node import Node, SingleNode
+from harness.topics import command, consumer, create_topic, position
+from harness.waiting import wait_for
 
 ROWS = max(round(150 * SCALE), 2) * TRANSACTION_ROWS
 COLUMNS = ("id bigint PRIMARY KEY, name varchar(50), email varchar(100), amount decimal(12, 2), created timestamp(6), "
@@ -52,7 +64,8 @@ def capture(node: Node, server: MySql, worker: Worker, name: str, rows: int, tra
 
 def main() -> None:
     with (tempfile.TemporaryDirectory(prefix="mysql-speed-") as name, MySql(Path(name), "mysql") as server,
-          Node(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0}, "speed-node") as node):
+          SingleNode(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0},
+                     "speed-node") as node):
         server.sql(manual("sql"))
 
         def measure(worker: Worker) -> list[float]:

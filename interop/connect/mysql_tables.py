@@ -9,8 +9,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
-from mysql_servers import Pipeline
-from topics import expect
+from connect.mysql_servers import Pipeline
+from harness.expectations import expect
 
 # These modes keep every value.
 LOSSLESS = {"decimal.handling.mode": "string", "bigint.unsigned.handling.mode": "precise",

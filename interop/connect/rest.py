@@ -4,8 +4,8 @@ import json
 from typing import Any
 from urllib.parse import quote
 
-from servers import wait_for
-from sides import Observations, Record, Side
+from connect.sides import Observations, Record, Side
+from harness.waiting import wait_for
 
 CONNECT = "org.apache.kafka.connect"
 SOURCE, SINK = (f"{CONNECT}.file.FileStream{kind}Connector" for kind in ["Source", "Sink"])

@@ -3,9 +3,9 @@
 import json
 import re
 
-from capture import VARYING
-from servers import wait_for
-from sides import Observations, Side
+from connect.capture import VARYING
+from connect.sides import Observations, Side
+from harness.waiting import wait_for
 
 EXPAND = {"table.expand.json.payload": True}
 OUTBOXES: dict[str, dict[str, object]] = {

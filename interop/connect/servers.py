@@ -1,169 +1,27 @@
-"""The servers of the Connect tests: a Vltava node, workers of both kinds, and PostgreSQL.
-
-Each server is a context manager. It starts on entry and is killed on exit, and it can be stopped and started again on
-the same port in between. This module needs only Python's standard library.
-"""
+"""The servers of the Connect tests: workers of both kinds, and PostgreSQL."""
 
 import json
 import os
-import secrets
 import shutil
 import signal
-import socket
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple
 
-HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "tools"))
-from ports import reserve_port  # noqa: E402
+from harness.environment import CACHE, VLTAVA, postgres_programs
+from harness.expectations import CheckError, expect
+from harness.java import QUICK_JVM, SERVER_LOGGING
+from harness.node import Node
+from harness.server import Server, write_properties
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
-VLTAVA = Path(os.environ.get("VLTAVA", HERE.parent.parent / "target/release/vltava")).resolve()
 # `interop/run --fetch-connect` downloads Apache's jars and Debezium's plug-in into this directory.
-APACHE = HERE.parent / ".cache/connect-4.3.1"
-LOGS = Path(os.environ.get("CONNECT_LOGS", HERE.parent / ".cache/logs/connect"))
-TIMEOUT_SECONDS = 120
-# The nodes share the disk of this machine, whose free space is no part of a test.
-HEALTH = ("cluster", "health", "--ignore", "disk-low,disk-full")
-# For a JVM that runs for a minute: these flags favor a cheap start over speed.
-QUICK_JVM = ("-Xmx768m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
-             "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
-
-T = TypeVar("T")
-
-
-class CheckError(Exception):
-    """A server did not behave as expected."""
-
-
-def wait_for(what: str, query: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
-    """Repeats a query until its result is true, and returns that result. A refused connection counts as false."""
-    deadline, delay = time.monotonic() + seconds, 0.005
-    while time.monotonic() < deadline:
-        try:
-            if result := query():
-                return result
-        except OSError:
-            pass
-        time.sleep(delay)
-        delay = min(delay * 1.2, 0.25)
-    raise CheckError(f"timed out after {seconds} s while waiting for {what}")
-
-
-def write_properties(file: Path, properties: Mapping[str, object]) -> Path:
-    file.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
-    return file
-
-
-def java(*arguments: str, flags: tuple[str, ...] = QUICK_JVM) -> list[str]:
-    """The command for a JVM with Apache Connect's jars."""
-    logging = f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}"
-    return ["java", *flags, "-Duser.timezone=UTC", "-Dfile.encoding=UTF-8", logging, "-cp", f"{APACHE}/libs/*",
-            *arguments]
-
-
-class Server:
-    """A process that listens on a loopback port. Its output goes to `LOGS/NAME.log`."""
-
-    stop_signal = signal.SIGTERM
-
-    def __init__(self, name: str, folder: Path) -> None:
-        self.name, self.folder = name, folder
-        self.command: list[str] = []
-        self.user: str | None = None
-        self.process: subprocess.Popen[bytes] | None = None
-        self.port = self.reserve_port()
-        self.address = f"127.0.0.1:{self.port}"
-        LOGS.mkdir(parents=True, exist_ok=True)
-        self.log = LOGS / f"{name}.log"
-        self.log.write_text("")
-
-    def reserve_port(self) -> int:
-        return reserve_port()
-
-    def is_ready(self) -> bool:
-        with socket.create_connection(("127.0.0.1", self.port), 1):
-            return True
-
-    def spawn(self) -> Self:
-        """Starts the process without waiting for it."""
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(self.command, cwd=self.folder, user=self.user, stdin=subprocess.DEVNULL,
-                                            stdout=log, stderr=subprocess.STDOUT)
-        return self
-
-    def start(self) -> None:
-        """Starts the process unless it is running, and waits until it serves requests."""
-        process = self.process or self.spawn().process
-
-        def is_ready() -> bool:
-            if process is None or process.poll() is not None:
-                raise CheckError(f"{self.name} ended during its start:\n{self.log.read_text(errors='replace')[-3000:]}")
-            return self.is_ready()
-
-        wait_for(f"the start of {self.name}", is_ready)
-
-    def stop(self) -> None:
-        """Shuts the server down cleanly."""
-        self.end(self.stop_signal)
-
-    def kill(self) -> None:
-        self.end(signal.SIGKILL)
-
-    def end(self, number: signal.Signals) -> None:
-        if self.process:
-            self.process.send_signal(number)
-            self.process.wait(TIMEOUT_SECONDS)
-            self.process = None
-
-    def close(self) -> None:
-        self.kill()
-
-    def __enter__(self) -> Self:
-        try:
-            self.start()
-        except BaseException:
-            self.close()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-class Node(Server):
-    """A Vltava broker and controller with an empty data directory. It creates topics on demand."""
-
-    def __init__(self, folder: Path, settings: Mapping[str, object] | None = None, name: str = "node") -> None:
-        super().__init__(name, folder)
-        controller = f"127.0.0.1:{self.reserve_port()}"
-        file = write_properties(folder / f"{name}.properties", {
-            "process.roles": "broker,controller",
-            "node.id": 1,
-            "controller.quorum.voters": f"1@{controller}",
-            "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{controller}",
-            "log.dirs": folder / f"{name}-data",
-            "group.initial.rebalance.delay.ms": 0,
-            "offsets.topic.num.partitions": 2,
-            "offsets.topic.replication.factor": 1,
-            "transaction.state.log.num.partitions": 2,
-            "transaction.state.log.replication.factor": 1,
-            "transaction.state.log.min.isr": 1,
-            # A busy machine must not fence its only broker.
-            "broker.session.timeout.ms": 90000,
-            "vltava.metrics.listener": "",
-            **(settings or {}),
-        })
-        cluster_id = secrets.token_hex(11)[:21] + "A"
-        subprocess.run([VLTAVA, "format", "-t", cluster_id, "-c", file], check=True, stdout=subprocess.DEVNULL)
-        self.command = [str(VLTAVA), "serve", str(file)]
+APACHE = CACHE / "connect-4.3.1"
 
 
 class Response(NamedTuple):
@@ -251,7 +109,9 @@ class ApacheWorker(Worker):
     def __init__(self, folder: Path, node: Node, group: str, settings: Mapping[str, object] | None = None,
                  name: str = "apache-worker", flags: tuple[str, ...] = QUICK_JVM) -> None:
         super().__init__(folder, node, group, settings, name)
-        self.command = java("org.apache.kafka.connect.cli.ConnectDistributed", str(self.properties), flags=flags)
+        self.command = ["java", *flags, "-Duser.timezone=UTC", "-Dfile.encoding=UTF-8",
+                        f"-Dlog4j2.configurationFile={SERVER_LOGGING}", "-cp", f"{APACHE}/libs/*",
+                        "org.apache.kafka.connect.cli.ConnectDistributed", str(self.properties)]
 
 
 class Postgres(Server):
@@ -262,10 +122,8 @@ class Postgres(Server):
 
     def __init__(self, settings: Mapping[str, object] | None = None, name: str = "postgres",
                  programs: Path | None = None) -> None:
-        found = [programs / "initdb"] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-        if not found:
-            raise CheckError("PostgreSQL is not installed: install Debian's package postgresql")
-        self.programs = found[-1].parent
+        self.programs = programs or postgres_programs()
+        expect((self.programs / "initdb").exists(), "PostgreSQL is not installed: run `./test --only tools`")
         # PostgreSQL does not run as root, and its user may be unable to enter the caller's directories.
         user = "postgres" if os.geteuid() == 0 else None
         super().__init__(name, Path(tempfile.mkdtemp(prefix="postgres-", dir="/tmp" if user else None)))

@@ -6,7 +6,10 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
-from servers import TIMEOUT_SECONDS, CheckError, Node, Postgres, Worker, wait_for
+from connect.servers import Postgres, Worker
+from harness.expectations import CheckError
+from harness.node import Node
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 # What one side has observed, by the name of the case. The values are JSON.
 Observations = dict[str, Any]

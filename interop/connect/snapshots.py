@@ -11,9 +11,13 @@ from typing import Any
 
 import confluent_kafka
 
-from crashes import NODE_SETTINGS, POSTGRES_SETTINGS, QUICK_RECOVERY, SCHEMA, STAGE_ROWS, versions, write_load
-from servers import TIMEOUT_SECONDS, VLTAVA, Node, Postgres, Worker, wait_for
-from topics import Reader, client_settings, create_topic, expect
+from connect.crashes import NODE_SETTINGS, POSTGRES_SETTINGS, QUICK_RECOVERY, SCHEMA, STAGE_ROWS, versions, write_load
+from connect.servers import Postgres, Worker
+from harness.environment import VLTAVA
+from harness.expectations import expect
+from harness.node import Node, SingleNode
+from harness.topics import Reader, client_settings, create_topic
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 # A commit with `synchronous_commit=on` is streamed, and then stays invisible until its wait is canceled.
 ABSENT_STANDBY = {"synchronous_standby_names": "absent", "synchronous_commit": "local"}
@@ -60,7 +64,7 @@ class Copy:
 def check(folder: Path, passed: Callable[[str], None]) -> None:
     with ThreadPoolExecutor() as pool, ExitStack() as stack:
         postgres = stack.enter_context(Postgres(POSTGRES_SETTINGS | ABSENT_STANDBY, "snapshots-postgres"))
-        node = stack.enter_context(Node(folder, NODE_SETTINGS, "snapshots-node"))
+        node = stack.enter_context(SingleNode(folder, NODE_SETTINGS, "snapshots-node"))
         # The gate holds the chunks in the middle of the table, but not the search for its largest key.
         postgres.sql(f"""{SCHEMA} DELETE FROM accounts WHERE id > {ROWS}; SELECT setval('accounts_id_seq', {ROWS});
                          ALTER POLICY gate ON accounts USING (id > 1200 OR pass_gate(id));

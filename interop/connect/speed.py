@@ -16,8 +16,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from servers import ApacheWorker, CheckError, Node, Postgres, Worker, wait_for
-from topics import command, consumer, create_topic, expect, position
+from connect.servers import ApacheWorker, Postgres, Worker
+from harness.expectations import CheckError, expect
+from harness.node import Node, SingleNode
+from harness.topics import command, consumer, create_topic, position
+from harness.waiting import wait_for
 
 GROUPS = ["start", "file", "postgres", "flat"]
 CHOSEN = (os.environ.get("CONNECT_SPEED_ROWS") or ",".join(GROUPS)).split(",")
@@ -239,7 +242,8 @@ def main() -> None:
         sys.exit(f"FAILED CONNECT_SPEED_ROWS takes a list of {', '.join(GROUPS)}")
     # The disk is not what is measured.
     with (tempfile.TemporaryDirectory(prefix="connect-speed-") as folder,
-          Node(Path(folder), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0}, "speed-node") as node,
+          SingleNode(Path(folder), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0},
+                     "speed-node") as node,
           Postgres({"max_wal_size": "4GB"}, "speed-postgres") as postgres,
           closing(Bench(node, postgres)) as bench):
         if set(CHOSEN) != {"flat"}:

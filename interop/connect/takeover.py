@@ -1,8 +1,9 @@
 """Replaces a side's worker by one of the other kind. All connectors must continue without a gap or a repeat."""
 
-import capture
-from servers import Worker, wait_for
-from sides import Observations, Side
+from connect import capture
+from connect.servers import Worker
+from connect.sides import Observations, Side
+from harness.waiting import wait_for
 
 LINES_PER_ROUND = 100
 

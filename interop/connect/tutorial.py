@@ -8,10 +8,14 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
-from servers import HERE, TIMEOUT_SECONDS, VLTAVA, Postgres, Server
-from topics import expect
+from connect.servers import Postgres
+from harness.environment import ROOT, VLTAVA
+from harness.expectations import expect
+from harness.ports import reserve_port
+from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS
 
-PAGE = HERE.parents[1] / "docs/connect-tutorial.md"
+PAGE = ROOT / "docs/connect-tutorial.md"
 
 
 def commands(ports: dict[str, int]) -> str:
@@ -21,7 +25,7 @@ def commands(ports: dict[str, int]) -> str:
 
 def check(folder: Path, passed: Callable[[str], None]) -> None:
     with Postgres(name="tutorial-postgres") as postgres, closing(Server("tutorial", folder)) as shell:
-        ports = {"5432": postgres.port} | {usual: shell.reserve_port() for usual in ["8083", "9000", "9092", "9093"]}
+        ports = {"5432": postgres.port} | {usual: reserve_port() for usual in ["8083", "9000", "9092", "9093"]}
         node = (f"listeners=PLAINTEXT://localhost:{ports['9092']},CONTROLLER://localhost:{ports['9093']}",
                 "vltava.metrics.listener=")
         script = commands(ports).replace("vltava serve", "vltava serve --set " + " --set ".join(node), 1)

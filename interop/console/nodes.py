@@ -1,4 +1,4 @@
-"""Three nodes with a console each, and a shop's data in them. It builds on `../connect/servers.py`."""
+"""Three nodes with a console each, and a shop's data in them."""
 
 import contextlib
 import json
@@ -6,8 +6,14 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Self
 
-from servers import HEALTH, VLTAVA, CheckError, Server, wait_for, write_properties
+from harness.cluster import Cluster
+from harness.environment import VLTAVA
+from harness.expectations import CheckError
+from harness.node import Node, Settings
+from harness.ports import reserve_address
+from harness.waiting import wait_for
 
 # If a page does not escape this, the element appears in it and the handler violates the content security policy.
 MARKUP = "<img src=x class=injected onerror=alert(1)>\"'/.."
@@ -15,18 +21,16 @@ TOPICS = {"orders": 6, "payments": 3, "page-views": 3, "customers": 1}
 ORDERS = 300
 
 
-class Member(Server):
+class Member(Node):
     """A broker and controller with a console. The first also has the registry and a Connect worker."""
 
-    def __init__(self, folder: Path, number: int) -> None:
-        super().__init__(f"member-{number}", folder)
-        self.number, self.starts = number, 0
-        self.controller, self.console, self.registry, self.connect = (
-            f"127.0.0.1:{self.reserve_port()}" for _ in range(4)
-        )
+    def __init__(self, folder: Path, number: int, services: tuple[str, str]) -> None:
+        super().__init__(f"member-{number}", folder, number)
+        self.starts = 0
+        self.console = reserve_address()
+        self.registry, self.connect = services
 
-    def format(self, members: list["Member"]) -> None:
-        first = members[0]
+    def configure(self, *layers: Settings) -> None:
         own_services = {
             "vltava.registry.listener": self.registry,
             "vltava.connect.listener": self.connect,
@@ -34,47 +38,39 @@ class Member(Server):
             "vltava.connect.status.storage.partitions": 1,
         }
         services_of_first = {
-            "vltava.console.registry.url": f"http://{first.registry}",
-            "vltava.console.connect.url": f"http://{first.connect}",
+            "vltava.console.registry.url": f"http://{self.registry}",
+            "vltava.console.connect.url": f"http://{self.connect}",
         }
-        file = write_properties(self.folder / f"{self.name}.properties", {
-            "process.roles": "broker,controller",
-            "node.id": self.number,
-            "controller.quorum.voters": ",".join(f"{member.number}@{member.controller}" for member in members),
-            "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{self.controller}",
-            "log.dirs": self.folder / self.name,
+        services = own_services if self.id == 1 else services_of_first
+        super().configure(*layers, {"vltava.console.listener": self.console}, services)
+
+    def is_ready(self) -> bool:
+        return self.log.read_text(errors="replace").count("Stop with Ctrl-C.") >= self.starts
+
+    def spawn(self) -> Self:
+        self.starts += 1
+        return super().spawn()
+
+
+class Shop(Cluster):
+    def __init__(self, folder: Path) -> None:
+        services = (reserve_address(), reserve_address())
+        self.members = [Member(folder, number, services) for number in (1, 2, 3)]
+        super().__init__("shop", folder, self.members)
+        self.registry = f"--registry=http://{self.members[0].registry}"
+        self.format({
             "default.replication.factor": 3,
             "min.insync.replicas": 2,
             "offsets.topic.num.partitions": 3,
             "transaction.state.log.num.partitions": 1,
             "share.coordinator.state.topic.num.partitions": 1,
             "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
-            "vltava.store.url": (self.folder / "bucket").as_uri(),
-            "group.initial.rebalance.delay.ms": 0,
+            "vltava.store.url": (folder / "bucket").as_uri(),
             "broker.heartbeat.interval.ms": 500,
             "broker.session.timeout.ms": 6000,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS",
-            "vltava.metrics.listener": "",
-            "vltava.console.listener": self.console,
-            **(own_services if self is first else services_of_first),
         })
-        subprocess.run([VLTAVA, "format", "-t", "A" * 21 + "w", "-c", file], check=True, stdout=subprocess.DEVNULL)
-        self.command = [str(VLTAVA), "serve", str(file)]
-
-    def is_ready(self) -> bool:
-        return self.log.read_text(errors="replace").count("Stop with Ctrl-C.") >= self.starts
-
-    def spawn(self) -> "Member":
-        self.starts += 1
-        return super().spawn()
-
-
-class Cluster:
-    def __init__(self, folder: Path, members: list[Member]) -> None:
-        self.folder, self.members = folder, members
-        self.registry = f"--registry=http://{members[0].registry}"
 
     def command(self, *arguments: str) -> list[str]:
         return [str(VLTAVA), *arguments, "-b", self.members[0].address]
@@ -84,9 +80,6 @@ class Cluster:
         if done.returncode != 0:
             raise CheckError(f"vltava {' '.join(arguments)} exited with {done.returncode}: {done.stderr}")
         return done.stdout
-
-    def is_healthy(self) -> bool:
-        return subprocess.run(self.command(*HEALTH), capture_output=True, check=False).returncode == 0
 
     def produce(self, topic: str, records: list[dict[str, object]]) -> None:
         self.vltava("produce", topic, "--json-lines", text="".join(json.dumps(record) + "\n" for record in records))
@@ -114,17 +107,10 @@ def order(number: int) -> dict[str, object]:
 
 
 @contextlib.contextmanager
-def cluster() -> Iterator[Cluster]:
+def shop() -> Iterator[Shop]:
     """A running cluster with data, and with a consumer whose group id and client id are markup."""
     with tempfile.TemporaryDirectory(prefix="console-") as name, contextlib.ExitStack() as running:
-        members = [Member(Path(name), number) for number in (1, 2, 3)]
-        for member in members:
-            running.callback(member.close)
-            member.format(members)
-            member.spawn()
-        for member in members:
-            member.start()
-        started = Cluster(Path(name), members)
+        started = running.enter_context(Shop(Path(name)))
         wait_for("a healthy cluster", started.is_healthy)
         started.fill()
         follow = ["page-views", "--follow", "--from=earliest", "--raw", f"--group={MARKUP}", f"-Xclient.id={MARKUP}"]

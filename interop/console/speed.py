@@ -21,7 +21,11 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
-from servers import VLTAVA, CheckError, Node, wait_for
+from harness.environment import VLTAVA
+from harness.expectations import CheckError
+from harness.node import Node, SingleNode
+from harness.ports import reserve_address, reserve_port
+from harness.waiting import wait_for
 
 SCALE = float(os.environ.get("SCALE", "1"))
 FEW, MANY = 100, max(200, int(10_000 * SCALE))
@@ -42,19 +46,19 @@ SEARCHES = {"text": {"value": "needle"}, "JSON path": {"filter": "value.total < 
 OFFSET_COMMIT, FIND_COORDINATOR, CREATE_TOPICS = 8, 10, 19
 
 
-class Console(Node):
+class Console(SingleNode):
     """A node with a console."""
 
     def __init__(self, folder: Path, name: str, is_enabled: bool = True, has_services: bool = False) -> None:
         super().__init__(folder, {"vltava.durability": "kafka"}, name)
-        self.console_port = self.reserve_port()
-        self.registry = f"127.0.0.1:{self.reserve_port()}"
+        self.console_port = reserve_port()
+        self.registry = reserve_address()
         if is_enabled:
             with (folder / f"{name}.properties").open("a") as file:
                 file.write(f"vltava.console.listener=127.0.0.1:{self.console_port}\n")
                 if has_services:
                     file.write(f"vltava.registry.listener={self.registry}\n"
-                               f"vltava.connect.listener=127.0.0.1:{self.reserve_port()}\n"
+                               f"vltava.connect.listener=127.0.0.1:{reserve_port()}\n"
                                "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
                                "super.users=User:ANONYMOUS\n")
 

@@ -8,10 +8,12 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 from playwright.sync_api import Page, Route, expect
-from servers import VLTAVA, Node, write_properties
 
-from browser import FAST_TIMERS, NARROW, BrowserTest
-from nodes import MARKUP, ORDERS, Cluster, cluster
+from console.browser import FAST_TIMERS, NARROW, BrowserTest
+from console.nodes import MARKUP, ORDERS, Shop, shop
+from harness.environment import VLTAVA
+from harness.node import SingleNode
+from harness.server import write_properties
 
 
 def shape(url: str) -> str:
@@ -24,11 +26,11 @@ def shape(url: str) -> str:
 
 
 class ConsoleTest(BrowserTest):
-    cluster: Cluster
+    cluster: Shop
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = cls.enterClassContext(cluster())
+        cls.cluster = cls.enterClassContext(shop())
         super().setUpClass()
 
     def open(self, path: str, node: int = 2, page: Page | None = None) -> None:
@@ -302,7 +304,7 @@ class ConsoleTest(BrowserTest):
 
     def test_7_mirrors(self) -> None:
         self.context.add_init_script(FAST_TIMERS)
-        source = self.enterClassContext(Node(self.cluster.folder, name="source"))
+        source = self.enterClassContext(SingleNode(self.cluster.folder, name="source"))
         subprocess.run([VLTAVA, "topics", "create", "invoices", "-b", source.address], check=True, capture_output=True)
         file = write_properties(self.cluster.folder / "client.properties", {"bootstrap.servers": source.address})
         self.cluster.vltava("mirrors", "create", "frankfurt", f"--source={file}")

@@ -10,9 +10,13 @@ import tempfile
 from pathlib import Path
 
 from playwright.sync_api import expect
-from servers import VLTAVA, Node, Server, wait_for
 
-from browser import BrowserTest
+from console.browser import BrowserTest
+from harness.environment import VLTAVA
+from harness.node import SingleNode
+from harness.ports import reserve_address
+from harness.server import Server
+from harness.waiting import wait_for
 
 
 class SignOnTest(BrowserTest):
@@ -20,12 +24,12 @@ class SignOnTest(BrowserTest):
     def setUpClass(cls) -> None:
         folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="console-")))
         cls.provider = Server("provider", folder)
-        console, sasl = (f"127.0.0.1:{cls.provider.reserve_port()}" for _ in range(2))
+        console, sasl = (reserve_address() for _ in range(2))
         cls.url, issuer = f"http://{console}/kafka", f"http://localhost:{cls.provider.port}"
         callback = f"{cls.url}/login/callback"
         cls.provider.command = ["node", str(Path(__file__).with_name("provider.js")), str(cls.provider.port), callback]
         cls.enterClassContext(cls.provider)
-        cls.node = Node(folder, {
+        cls.node = SingleNode(folder, {
             "sasl.enabled.mechanisms": "OAUTHBEARER",
             "sasl.oauthbearer.clock.skew.seconds": 0,
             "sasl.oauthbearer.jwks.endpoint.url": f"{issuer}/jwks",

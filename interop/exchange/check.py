@@ -1,11 +1,8 @@
-#!/usr/bin/env python3
 """One data directory, used by Apache Kafka and Vltava in turns, with the same server.properties.
-
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/exchange/check.py
 
 Each turn finds everything that the turns before have left, goes on with it (appends, commits, transactions that were open or decided and not
 ended, members of groups), and stops, cleanly or by kill -9. After each turn of Vltava, Apache Kafka's kafka-dump-log reads every file and its
-kafka-metadata-shell a snapshot. One journey begins with Apache Kafka, one with Vltava; `same` and `DIFFERENT` lines say what each step found.
+kafka-metadata-shell a snapshot. One journey begins with Apache Kafka, one with Vltava.
 """
 
 import itertools
@@ -13,7 +10,6 @@ import os
 import signal
 import struct
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -21,14 +17,13 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from member import PROTOCOLS, Member, Stranded, group_of, topic_of
-from node import JAVA, LIBS, TRANSACTION_PARTITIONS, WAIT, Node
-from prepared import STATES, key_of, prepare
-
-HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "tools"))
-from by_hand import write_by_hand  # noqa: E402
-from compare import Java  # noqa: E402
+from exchange.member import PROTOCOLS, Member, Stranded, group_of, topic_of
+from exchange.node import TRANSACTION_PARTITIONS, WAIT, SharedNode
+from exchange.prepared import STATES, key_of, prepare
+from harness.environment import Kind
+from harness.expectations import CheckError
+from harness.java import kafka_java
+from tools.by_hand import write_by_hand
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Topics of transactions whose end is decided: the first of them has been told.
@@ -46,17 +41,6 @@ COMPLAINTS = ["Mismatches in", "isvalid: false", "Exception", "corrupt", "log ti
 # A batch that compaction has emptied keeps its time in the index, in Apache Kafka too; the tool looks for that time among its records.
 EMPTIED = "log timestamp: -1"
 
-failures = 0
-
-
-def step(name, wanted, found):
-    global failures
-    if wanted == found:
-        print(f"same {name}", flush=True)
-    else:
-        failures += 1
-        print(f"DIFFERENT {name}: {shortened(wanted)} was there before, {shortened(found)} is found", flush=True)
-
 
 def shortened(value):
     text = repr(value)
@@ -66,7 +50,8 @@ def shortened(value):
 class Journey:
     """What the clients know must be there; it grows with each turn."""
 
-    def __init__(self, node, java):
+    def __init__(self, node, java, checks):
+        self.checks = checks
         self.node = node
         self.java = java
         self.turn = 0
@@ -83,6 +68,9 @@ class Journey:
         # Producers of transactions that nobody has ended: of the one that the next turn takes over, and of those whose end is decided.
         self.left_open = None
         self.left_decided = []
+
+    def step(self, name, wanted, found):
+        self.checks.verify(name, wanted == found, f"{shortened(wanted)} was there before, {shortened(found)} is found")
 
     # ---- what each turn adds
 
@@ -132,14 +120,14 @@ class Journey:
             producer.poll(0)
         left = producer.flush(WAIT)
         if errors or left:
-            sys.exit(f"records for {topic} were not acknowledged: {errors[:3]}, {left} waiting")
+            raise CheckError(f"records for {topic} were not acknowledged: {errors[:3]}, {left} waiting")
         self.records.setdefault(topic, []).extend(values)
 
     def numbered(self, name):
         """One idempotent producer outlives all turns: it repeats its last batch, which is what snapshots keep, and goes on."""
         servers, sequences = self.node.settings["bootstrap.servers"], range(self.turn)[-2:]
-        step(f"{name}: a repeated batch keeps its offset, the next follows", [(0, offset) for offset in sequences],
-             [write_by_hand(servers, NUMBERED, int(time.time() * 1000), sequence=sequence) for sequence in sequences])
+        self.step(f"{name}: a repeated batch keeps its offset, the next follows", [(0, offset) for offset in sequences],
+                  [write_by_hand(servers, NUMBERED, int(time.time() * 1000), sequence=sequence) for sequence in sequences])
         self.records[NUMBERED] = [""] * self.turn
 
     def get_padded(self, name):
@@ -147,7 +135,7 @@ class Journey:
         deadline = time.monotonic() + WAIT
         while not is_padded(self.node.folder) and time.monotonic() < deadline:
             self.produce(producer, BUSY, [f"{self.turn}-{number}" for number in range(500)])
-        step(f"{name}: a busy log has padding", True, is_padded(self.node.folder))
+        self.step(f"{name}: a busy log has padding", True, is_padded(self.node.folder))
 
     def compacted(self):
         producer = Producer({**self.node.settings, "enable.idempotence": True})
@@ -159,13 +147,13 @@ class Journey:
         producer.produce("compacted", None, gone)
         self.latest[gone] = None
         if producer.flush(WAIT):
-            sys.exit("records of the compacted topic were not acknowledged")
+            raise CheckError("records of the compacted topic were not acknowledged")
 
     def transactions(self, name):
         # The open one of the turn before is ended by whoever takes over its id.
         producer = self.transactional("exchange")
         if self.left_open is not None:
-            step(f"{name}: who left a transaction open is fenced by who takes over", "fenced", commit(self.left_open))
+            self.step(f"{name}: who left a transaction open is fenced by who takes over", "fenced", commit(self.left_open))
         for number, committed in enumerate([True, False, True]):
             value = f"{self.turn}-{number}"
             producer.begin_transaction()
@@ -210,14 +198,14 @@ class Journey:
         if client == "java":
             code, _, error = self.java.run("open", self.node.settings["bootstrap.servers"], transactional_id, value, *DECIDED)
             if code != 0:
-                sys.exit(f"the Java client could not write in a transaction: {error}")
+                raise CheckError(f"the Java client could not write in a transaction: {error}")
             return
         producer = self.transactional(transactional_id)
         producer.begin_transaction()
         for topic in DECIDED:
             producer.produce(topic, value, partition=0)
         if producer.flush(WAIT):
-            sys.exit(f"records of the transaction of {transactional_id} were not acknowledged")
+            raise CheckError(f"records of the transaction of {transactional_id} were not acknowledged")
         self.left_decided.append(producer)
 
     def groups(self, name, admin):
@@ -230,7 +218,7 @@ class Journey:
             self.read_on(f"{name}: the {protocol} group reads on, with who comes now", protocol)
             group = group_of(protocol)
             described = admin.describe_consumer_groups([group])[group].result(WAIT)
-            step(f"{name}: protocol of the {protocol} group", protocol, described.type.name.lower())
+            self.step(f"{name}: protocol of the {protocol} group", protocol, described.type.name.lower())
 
     def read_on(self, name, protocol):
         read = len(self.records.get(topic_of(protocol), []))
@@ -240,7 +228,7 @@ class Journey:
         if found != values and self.before == ("kafka", signal.SIGTERM) and not self.members[protocol].reaches_a_broker():
             self.leave_groups()
             raise Stranded(name)
-        step(name, values, found)
+        self.step(name, values, found)
 
     def hashes(self, admin):
         """What the coordinators have written down of the topic that the consumer group reads. A coordinator that comes to another number
@@ -267,7 +255,7 @@ class Journey:
             if message is not None and message.error() is None:
                 read, last = read + 1, message
         if last is None:
-            sys.exit("the group read nothing")
+            raise CheckError("the group read nothing")
         offset = TopicPartition("codec-lz4", last.partition(), last.offset() + 1, metadata=f"turn {self.turn}")
         consumer.commit(offsets=[offset], asynchronous=False)
         self.committed[last.partition()] = last.offset() + 1
@@ -283,24 +271,24 @@ class Journey:
     def check(self, name, forgetful=False):
         admin = AdminClient(self.node.settings)
         topics = {topic for topic in admin.list_topics(timeout=WAIT).topics if not topic.startswith("__")}
-        step(f"{name}: topics", sorted({*self.records, "compacted"}), sorted(topics))
+        self.step(f"{name}: topics", sorted({*self.records, "compacted"}), sorted(topics))
         for topic, wanted in sorted(self.configs.items()):
             resource = ConfigResource(ConfigResource.Type.TOPIC, topic)
             told = admin.describe_configs([resource])[resource].result(WAIT)
-            step(f"{name}: configuration of {topic}", wanted, {key: told[key].value for key in wanted})
+            self.step(f"{name}: configuration of {topic}", wanted, {key: told[key].value for key in wanted})
         for topic, wanted in sorted(self.records.items()):
             wanted = wanted[self.turn * 4:] if topic == "trimmed" else wanted
             values = [message.value().decode() for message in self.read(topic, 0, "read_committed", stop_at=len(wanted))]
             # Apache Kafka writes log starts down once a minute: when it is killed, deleted records may come back.
-            step(f"{name}: records of {topic}", wanted, values[-len(wanted):] if topic == "trimmed" and forgetful else values)
+            self.step(f"{name}: records of {topic}", wanted, values[-len(wanted):] if topic == "trimmed" and forgetful else values)
         found = {}
         for message in self.read("compacted", 0, "read_uncommitted"):
             found[message.key().decode()] = message.value() and message.value().decode()
         alive = {key: value for key, value in self.latest.items() if value is not None}
-        step(f"{name}: last values of keys", alive, {key: value for key, value in found.items() if value is not None})
+        self.step(f"{name}: last values of keys", alive, {key: value for key, value in found.items() if value is not None})
         reader = Consumer({**self.node.settings, "group.id": "readers"})
         told = reader.committed([TopicPartition("codec-lz4", number) for number in self.committed], timeout=WAIT)
-        step(f"{name}: offsets of the group", self.committed, {place.partition: place.offset for place in told})
+        self.step(f"{name}: offsets of the group", self.committed, {place.partition: place.offset for place in told})
         reader.close()
 
     def read(self, topic, partition, isolation, stop_at=None):
@@ -351,7 +339,7 @@ def dumped(folder, killed):
              for path in sorted(partition.glob(f"*.{kind}")) if path.stat().st_size > 0]
     for first in range(0, len(files), 40):
         some = files[first:first + 40]
-        done = subprocess.run([*JAVA, "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", ",".join(some)],
+        done = subprocess.run([*kafka_java(), "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--files", ",".join(some)],
                               capture_output=True, text=True, timeout=180)
         suspicious = [line for line in (done.stdout + done.stderr).splitlines()
                       if any(word in line for word in COMPLAINTS) and not line.endswith(EMPTIED)]
@@ -364,7 +352,7 @@ def shell_topics(folder):
     """What Apache Kafka's kafka-metadata-shell finds in the newest snapshot of the metadata, which the log may be ahead of."""
     log = Path(folder, "a/__cluster_metadata-0")
     newest = max([path for path in log.glob("*.checkpoint") if path.name[:20].isdigit()] or log.glob("*.log"))
-    command = [*JAVA, "org.apache.kafka.shell.MetadataShell", "--snapshot", str(newest), "ls", "/image/topics/byName"]
+    command = [*kafka_java(), "org.apache.kafka.shell.MetadataShell", "--snapshot", str(newest), "ls", "/image/topics/byName"]
     names = []
     # The shell answers as soon as it has applied one batch, which may be before it has come to the topics.
     for _ in range(10):
@@ -379,14 +367,14 @@ def shell_topics(folder):
     return names
 
 
-def journey(kinds, signals, java):
+def journey(kinds, signals, java, checks):
     with tempfile.TemporaryDirectory(prefix="exchange-") as folder:
-        node = Node(folder, kinds[0])
-        travel = Journey(node, java)
+        node = SharedNode(Path(folder), Kind[kinds[0].upper()])
+        travel = Journey(node, java, checks)
         for number, (kind, ends_with) in enumerate(zip(kinds, signals)):
             how = "stopped" if ends_with == signal.SIGTERM else "killed"
             name = f"from {kinds[0]}, turn {number + 1} ({kind}, then {how})"
-            with node.served_by(kind, ends_with):
+            with node.served_by(Kind[kind.upper()], ends_with):
                 if number == 0:
                     travel.begin()
                 else:
@@ -400,29 +388,18 @@ def journey(kinds, signals, java):
                         travel.decide_transactions()
                 else:
                     hashes = travel.hashes(AdminClient(node.settings))
-                    step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)
+                    travel.step(f"{name}: both programs see the same in the topic of the consumer group", hashes[:1], hashes)
                     travel.leave_groups()
                 if kind == "vltava":
                     travel.get_padded(name)
             if kind == "vltava":
-                step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
+                travel.step(f"{name}: kafka-dump-log finds nothing wrong", [], dumped(folder, how == "killed"))
                 told = shell_topics(folder)
                 expected = sorted({*travel.records, "compacted"} & {*told, "codec-none", "compacted"})
-                step(f"{name}: topics in kafka-metadata-shell", expected, told)
+                travel.step(f"{name}: topics in kafka-metadata-shell", expected, told)
 
 
 TURNS = {
     "kafka": (["kafka", "vltava", "kafka", "vltava"], [signal.SIGTERM, signal.SIGKILL, signal.SIGKILL, signal.SIGTERM]),
     "vltava": (["vltava", "kafka", "vltava", "kafka"], [signal.SIGKILL, signal.SIGTERM, signal.SIGTERM, signal.SIGTERM]),
 }
-
-if __name__ == "__main__":
-    java = Java(LIBS, HERE)
-    for first in sys.argv[1:] or TURNS:
-        try:
-            journey(*TURNS[first], java)
-        except Stranded as where:
-            print(f"{where}: the client has forgotten every address, so the journey begins once more", flush=True)
-            journey(*TURNS[first], java)
-    java.end()
-    sys.exit(1 if failures else 0)

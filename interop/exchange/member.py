@@ -4,7 +4,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaException
 
-from node import WAIT
+from exchange.node import WAIT
 
 PROTOCOLS = ["classic", "consumer"]
 

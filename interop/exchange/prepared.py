@@ -7,12 +7,12 @@ transaction's topics gets its marker, and the others do not. A coordinator reads
 
 import socket
 import struct
-import sys
 import time
 
 from confluent_kafka import Producer
 
-from node import WAIT
+from exchange.node import WAIT
+from harness.expectations import CheckError
 
 STATES = "__transaction_state"
 ONGOING, PREPARE_COMMIT, PREPARE_ABORT = 1, 2, 3
@@ -31,7 +31,7 @@ def prepare(node, last, committed, version, topics):
     ends in the next epoch of its producer."""
     _, producer, epoch, timeout_ms, state = struct.unpack_from(FRONT, last.value())
     if state != ONGOING:
-        sys.exit(f"the transaction of {last.key()} should be open (state {ONGOING}), and is in state {state}")
+        raise CheckError(f"the transaction of {last.key()} should be open (state {ONGOING}), and is in state {state}")
     epoch += version == 2
     front = struct.pack(FRONT, 1, producer, epoch, timeout_ms, PREPARE_COMMIT if committed else PREPARE_ABORT)
     now_ms = int(time.time() * 1000)
@@ -47,7 +47,7 @@ def write(node, last, value):
     producer.produce(STATES, value, last.key(), partition=last.partition(),
                      on_delivery=lambda error, _: errors.append(error) if error else None)
     if producer.flush(WAIT) or errors:
-        sys.exit(f"the state of a transaction could not be written to {STATES}: {errors or 'no answer'}")
+        raise CheckError(f"the state of a transaction could not be written to {STATES}: {errors or 'no answer'}")
 
 
 def mark(node, ending, topic, coordinator):
@@ -63,7 +63,7 @@ def mark(node, ending, topic, coordinator):
     # Behind the name stand the number of partitions and the first one's number.
     (code,) = struct.unpack_from(">h", answer, answer.index(text(topic)) + len(text(topic)) + 1 + 4)
     if code != 0:
-        sys.exit(f"{topic} should take the marker of a transaction, and answers with error {code}")
+        raise CheckError(f"{topic} should take the marker of a transaction, and answers with error {code}")
 
 
 def first_partition(topic):

@@ -12,6 +12,7 @@
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <kafka.version>4.4.0</kafka.version>
+    <reports>${project.build.directory}/surefire-reports</reports>
   </properties>
 
   <dependencies>
@@ -66,6 +67,7 @@
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote</argLine>
           <trimStackTrace>true</trimStackTrace>
           <useFile>false</useFile>
+          <reportsDirectory>${reports}</reportsDirectory>
         </configuration>
       </plugin>
     </plugins>

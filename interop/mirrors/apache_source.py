@@ -9,12 +9,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from brokers import KAFKA_LIBS, Broker, Cluster, cluster
 from confluent_kafka import Consumer, KafkaException, Producer
-from servers import QUICK_JVM, TIMEOUT_SECONDS, Server, wait_for, write_properties
 
-from support import await_leaders, batches, client_file, describe, expect, expect_in, run, vltava
-from tombstones import check_tombstones
+from harness.cluster import Cluster, cluster
+from harness.environment import KAFKA_LIBS, Kind
+from harness.expectations import expect_equal, expect_in
+from harness.java import QUICK_JVM
+from harness.node import Node
+from harness.server import Server, write_properties
+from harness.topics import await_leaders
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+from mirrors.support import batches, client_file, describe, run, vltava
+from mirrors.tombstones import check_tombstones
 
 PARTITIONS = 3
 CODECS = ["lz4", "zstd", "gzip", "snappy", "none"]
@@ -26,13 +32,13 @@ TARGET = {"log.cleaner.threads": 0, "broker.session.timeout.ms": 9000}
 @contextlib.contextmanager
 def with_zookeeper(folder: Path, libs: str) -> Iterator[Cluster]:
     java = ["java", *QUICK_JVM, "-Dzookeeper.admin.enableServer=false", "-cp", f"{libs}/*"]
-    zookeeper, broker = Server("zookeeper", folder), Broker("kafka-2.8", folder)
+    zookeeper, broker = Server("zookeeper", folder), Node("kafka-2.8", folder, node_id=0)
     file = write_properties(folder / "zoo.cfg", {"dataDir": folder / "zookeeper", "clientPort": zookeeper.port,
                                                  "clientPortAddress": "127.0.0.1", "tickTime": 300})
     zookeeper.command = [*java, "org.apache.zookeeper.server.ZooKeeperServerMain", str(file)]
     file = write_properties(folder / "kafka.properties", {
         **SOURCE, "broker.id": 0, "zookeeper.connect": zookeeper.address, "listeners": f"PLAINTEXT://{broker.address}",
-        "log.dirs": folder / f"{broker.name}-data", "group.initial.rebalance.delay.ms": 0,
+        "log.dirs": broker.data, "group.initial.rebalance.delay.ms": 0,
         "offsets.topic.num.partitions": 3, "offsets.topic.replication.factor": 1, "transaction.state.log.min.isr": 1,
         "transaction.state.log.num.partitions": 3, "transaction.state.log.replication.factor": 1,
     })
@@ -58,7 +64,7 @@ def write(producer: Any, topic: str, label: str, partitions: int = PARTITIONS) -
     producer.begin_transaction()
     for number, value in enumerate(values):
         producer.produce(topic, key=str(number), value=value, partition=number % partitions)
-    expect("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
+    expect_equal("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
     return values
 
 
@@ -121,13 +127,13 @@ def compact(source: Cluster) -> None:
     vltava(source, "configs alter --topic table --set min.compaction.lag.ms=9000000 --set delete.retention.ms=9000000")
 
 
-def await_batches(broker: Broker, partition: str, count: int) -> None:
+def await_batches(broker: Node, partition: str, count: int) -> None:
     wait_for(f"{count} batches of {partition} on {broker.name}", lambda: len(batches(broker, partition)) >= count)
 
 
 def check_apache(folder: Path) -> Iterator[str]:
     old = os.environ.get("ZOOKEEPER_KAFKA_LIBS")
-    with (with_zookeeper(folder, old) if old else cluster("kafka", folder, SOURCE, is_apache=True) as source,
+    with (with_zookeeper(folder, old) if old else cluster("kafka", folder, SOURCE, kind=Kind.KAFKA) as source,
           cluster("target", folder, TARGET, 3) as target):
         client_file(source, "source")
         compact(source)
@@ -173,12 +179,12 @@ def check_promotion(source: Cluster, target: Cluster) -> Iterator[str]:
         original = list(batches(source.brokers[0], partition).values())
         for broker in target.brokers:
             await_batches(broker, partition, len(original) + 1)
-            expect(f"{partition} on {broker.name}", list(batches(broker, partition).values())[:-1], original)
+            expect_equal(f"{partition} on {broker.name}", list(batches(broker, partition).values())[:-1], original)
     yield "every batch is byte-identical after transactions, compaction and kills on both sides"
 
     keep_writing(target, committed, stop)
     for reader, values in read.items():
-        expect(reader.__name__, sorted(values + reader(target, len(committed) - len(values))), sorted(committed))
+        expect_equal(reader.__name__, sorted(values + reader(target, len(committed) - len(values))), sorted(committed))
     yield f"Java and librdkafka groups move in mid-stream and read each of {len(committed)} records once"
 
 
@@ -199,5 +205,5 @@ def check_failover(source: Cluster, target: Cluster) -> Iterator[str]:
     source.brokers[0].kill()
     expect_in("aborted in 1 partition", vltava(target, "mirrors failover lost"))
     vltava(target, "produce open", lines="after\n")
-    expect("committed records", vltava(target, "consume open -X isolation.level=read_committed"), "after\n")
+    expect_equal("committed records", vltava(target, "consume open -X isolation.level=read_committed"), "after\n")
     yield "an open transaction blocks a promotion, and a failover aborts it"

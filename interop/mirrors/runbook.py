@@ -5,12 +5,15 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from brokers import Broker, cluster
-from servers import HEALTH, VLTAVA, wait_for
+from harness.cluster import HEALTH, cluster
+from harness.environment import ROOT, VLTAVA
+from harness.expectations import expect_equal, expect_in
+from harness.ports import reserve_address
+from harness.topics import await_leaders
+from harness.waiting import wait_for
+from mirrors.support import await_end, batches, client_file, describe, run, vltava
 
-from support import await_end, await_leaders, batches, client_file, describe, expect, expect_in, run, vltava
-
-PAGE = Path(__file__).resolve().parents[2] / "docs/disaster-recovery.md"
+PAGE = ROOT / "docs/disaster-recovery.md"
 
 
 def page(address: str) -> str:
@@ -32,7 +35,7 @@ def check_runbook(folder: Path) -> Iterator[str]:
         client_file(standby, "standby")
         vltava(primary, "topics create orders")
         vltava(primary, "produce orders", lines="a\nb\nc\n")
-        expect("the first record", vltava(primary, "consume orders --group billing --count 1"), "a\n")
+        expect_equal("the first record", vltava(primary, "consume orders --group billing --count 1"), "a\n")
         expect_in("1 group with offsets", shell(prepare))
         await_end(standby, "primary", "orders", 3)
         wait_for("the group", lambda: re.search(r"orders +0 +1 ", vltava(standby, "groups describe")))
@@ -47,10 +50,10 @@ def check_runbook(folder: Path) -> Iterator[str]:
         expect_in("may be lost: 1 record seen", output)
         expect_in("has records of orders that are not here", output)
         vltava(standby, "produce orders", lines="d\n")
-        expect("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
+        expect_equal("the standby's records", vltava(standby, "consume orders --group billing --count 3"), "b\nc\nd\n")
         expect_in("are suspended", output)
         shell(accept)
-        expect("the suspension", "suspended" in vltava(standby, "mirrors describe primary"), False)
+        expect_equal("the suspension", "suspended" in vltava(standby, "mirrors describe primary"), False)
         yield "a failover reports the loss, and the group continues"
 
         primary.brokers[0].start()
@@ -58,12 +61,12 @@ def check_runbook(folder: Path) -> Iterator[str]:
         expect_in("save and truncate 1 record", shell(go_back))
         shell(promote)
         vltava(primary, "produce orders", lines="e\n")
-        expect("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")
+        expect_equal("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")
         expect_in("unmirrored", shell(recover))
         expect_in("continue the existing topic", shell(protect))
         await_end(standby, "primary", "orders", 7)
         for nodes in (primary, standby):
-            expect(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\n")
+            expect_equal(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\n")
         yield "the way back saves the truncated record, and the standby follows again"
 
         vltava(standby, "mirrors alter primary --config sync.interval.ms=200")
@@ -74,8 +77,7 @@ def check_runbook(folder: Path) -> Iterator[str]:
 
 
 def check_services(folder: Path) -> Iterator[str]:
-    ports = Broker("ports", folder)
-    old, new, console, metrics = (f"127.0.0.1:{ports.reserve_port()}" for _ in range(4))
+    old, new, console, metrics = (reserve_address() for _ in range(4))
     services = {"vltava.registry.listener": new, "vltava.console.listener": console,
                 "vltava.metrics.listener": metrics, "vltava.store.url": f"file://{folder}/store",
                 "log.retention.check.interval.ms": 200, "remote.log.manager.task.interval.ms": 200}
@@ -107,7 +109,7 @@ def check_services(folder: Path) -> Iterator[str]:
         wait_for("the move to the store", lambda: 0 not in batches(target.brokers[0], "events-0"))
         vltava(target, "mirrors promote old --idle 0")
         vltava(target, "produce events", lines="last\n")
-        expect("the tiered topic", vltava(target, "consume events"), lines + "last\n")
+        expect_equal("the tiered topic", vltava(target, "consume events"), lines + "last\n")
         register(new, "long")
         expect_in("long", page(f"{new}/schemas/ids/2"))
         yield "a mirrored topic can be tiered, and the registry continues after the switch"
@@ -121,4 +123,3 @@ def check_services(folder: Path) -> Iterator[str]:
         register(old, "float")
         expect_in("float", page(f"{old}/schemas/ids/3"))
         yield "the registry drops the schemas that the way back truncates"
-    ports.close()

@@ -4,22 +4,27 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from brokers import Broker, Cluster, cluster
-from provider import AUDIENCE, ISSUER, Provider  # type: ignore[import-not-found]
-from servers import VLTAVA, wait_for, write_properties
-
-from support import await_end, expect, expect_in, run, vltava
+from harness.cluster import Cluster, cluster
+from harness.environment import VLTAVA
+from harness.expectations import expect_equal, expect_in
+from harness.node import Node
+from harness.ports import reserve_address
+from harness.server import write_properties
+from harness.waiting import wait_for
+from mirrors.support import await_end, run, vltava
+from security.provider import AUDIENCE, ISSUER, Provider
 
 SECRET = "alice-secret"
 SECURITY = "org.apache.kafka.common.security"
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 
 
-def start_source(broker: Broker, sasl: str, mutual: str) -> Cluster:
+def start_source(broker: Node, sasl: str, mutual: str) -> Cluster:
     prefix = "listener.name.sasl_ssl"
-    broker.format("c2VjdXJlZC1zb3VyY2UtMQ", {
-        **AUTHORIZER, "super.users": "User:ANONYMOUS", "node.id": 0, "offsets.topic.replication.factor": 1,
-        "controller.quorum.voters": f"0@{broker.controller}",
+    source = Cluster("secured", broker.folder, [broker])
+    source.format({
+        **AUTHORIZER, "super.users": "User:ANONYMOUS", "auto.create.topics.enable": "false",
+        "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3,
         "listeners": f"PLAINTEXT://{broker.address},CONTROLLER://{broker.controller},SASL_SSL://{sasl},SSL://{mutual}",
         "ssl.keystore.type": "PEM", "ssl.keystore.location": "certs/server.pem",
         "ssl.truststore.type": "PEM", "ssl.truststore.location": "certs/ca.pem",
@@ -30,9 +35,8 @@ def start_source(broker: Broker, sasl: str, mutual: str) -> Cluster:
             f"{SECURITY}.oauthbearer.OAuthBearerValidatorCallbackHandler",
         "sasl.oauthbearer.jwks.endpoint.url": f"file://{broker.folder}/keys.json",
         "sasl.oauthbearer.expected.issuer": ISSUER, "sasl.oauthbearer.expected.audience": AUDIENCE,
-    }, False)
-    broker.start()
-    source = Cluster("secured", broker.folder, [broker])
+    })
+    source.start()
     (broker.folder / "password").write_text(SECRET)
     vltava(source, "users set alice --password-file password --mechanism SCRAM-SHA-256 --mechanism SCRAM-SHA-512")
     vltava(source, "topics create orders")
@@ -56,8 +60,8 @@ def logins(sasl: str, mutual: str, token_url: str) -> list[dict[str, str]]:
 def check_security(folder: Path) -> Iterator[str]:
     run(folder, VLTAVA, "certs", "dev", "--client", "alice")
     run(folder, *f"openssl pkcs12 -export -in certs/client-alice.pem -out alice.p12 -passout pass:{SECRET}".split())
-    provider, broker = Provider(folder), Broker("secured", folder)
-    sasl, mutual = (f"127.0.0.1:{broker.reserve_port()}" for _ in range(2))
+    provider, broker = Provider(folder), Node("secured", folder, node_id=0)
+    sasl, mutual = (reserve_address() for _ in range(2))
     settings = {**AUTHORIZER, "allow.everyone.if.no.acl.found": "true", "vltava.mirror.allowed.locations": provider.url}
     try:
         with cluster("guarded", folder, settings) as target:
@@ -86,7 +90,7 @@ def check_logins(source: Cluster, target: Cluster, files: list[dict[str, str]]) 
     expect_in("this cluster's id", configure("create old", {"bootstrap.servers": target.bootstrap}, 1))
     vltava(source, "acls add --principal User:alice --operation read --operation describe-configs --topic orders")
     configure("create old --dry-run", files[0])
-    expect("the mirrors", vltava(target, "mirrors list"), "no mirrors\n")
+    expect_equal("the mirrors", vltava(target, "mirrors list"), "no mirrors\n")
     yield "a dry run changes nothing, and wrong rights and settings are named"
 
     for end, settings in enumerate(files, 1):
@@ -101,7 +105,7 @@ def check_logins(source: Cluster, target: Cluster, files: list[dict[str, str]]) 
         outputs.append(run(target.folder, VLTAVA, "kafka-dump-log", flag, "--files", ",".join(segments)))
         expect_in("sasl.password", outputs[-1])
     outputs += [target.brokers[0].log.read_text(), run(target.folder, VLTAVA, "log", "dump", "--records", *segments)]
-    expect("secrets", re.findall(f".*(?:{SECRET}|PRIVATE KEY).*", "\n".join(outputs)), [])
+    expect_equal("secrets", re.findall(f".*(?:{SECRET}|PRIVATE KEY).*", "\n".join(outputs)), [])
     yield "no secret is in a response, the log or a dump of the metadata"
 
 
@@ -115,10 +119,10 @@ def check_acls(source: Cluster, target: Cluster) -> Iterator[str]:
     vltava(target, "acls add --principal User:local --operation read --group billing")
     vltava(source, "acls add --principal User:bob --operation read --topic ord --prefixed")
     vltava(target, "topics create ordinary")
-    expect("the ACLs without --acls", principals(), {"local"})
+    expect_equal("the ACLs without --acls", principals(), {"local"})
     vltava(target, "mirrors alter old --acls")
     wait_for("the ACLs", lambda: principals() == {"alice", "bob", "local"})
-    expect("bob's rights on a local topic", "bob" in vltava(target, "acls list --topic ordinary"), False)
+    expect_equal("bob's rights on a local topic", "bob" in vltava(target, "acls list --topic ordinary"), False)
     expect_in("bob", vltava(target, "acls list --topic orders"))
     vltava(source, "acls remove --principal User:bob --operation read --topic ord --prefixed")
     vltava(source, "acls remove --principal User:bob --principal User:local --operation read --group billing")
@@ -126,7 +130,7 @@ def check_acls(source: Cluster, target: Cluster) -> Iterator[str]:
     yield "ACLs follow on request, without those of the cluster, and local ones stay"
 
     vltava(target, "acls add --principal User:ANONYMOUS --operation describe --cluster")
-    expect("what Describe shows", re.findall("orders|bootstrap", vltava(target, "mirrors describe old")), [])
+    expect_equal("what Describe shows", re.findall("orders|bootstrap", vltava(target, "mirrors describe old")), [])
     for verb in ("pause", "resume", "promote", "failover", "delete", "alter"):
         expect_in("CLUSTER_AUTHORIZATION_FAILED", vltava(target, f"mirrors {verb} old", code=1))
     yield "changes need Alter on the cluster"

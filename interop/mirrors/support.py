@@ -1,25 +1,16 @@
 """What the mirror scenarios share: Vltava's commands, and the batches in a broker's files."""
 
 import json
-import struct
 import subprocess
 from pathlib import Path
 from typing import Any
 
-from brokers import Broker, Cluster
-from confluent_kafka import TopicPartition
-from confluent_kafka.admin import OffsetSpec  # type: ignore[attr-defined]
-from servers import TIMEOUT_SECONDS, VLTAVA, CheckError, wait_for, write_properties
-
-
-def expect(what: str, found: object, wanted: object) -> None:
-    if found != wanted:
-        raise CheckError(f"{what}: expected {wanted!r:.400}, found {found!r:.400}")
-
-
-def expect_in(part: str, text: str) -> None:
-    if part not in text:
-        raise CheckError(f"{part!r} is missing in {text!r:.1500}")
+from harness.cluster import Cluster
+from harness.environment import VLTAVA
+from harness.expectations import CheckError
+from harness.node import BATCH_PREFIX, Node
+from harness.server import write_properties
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 
 def run(folder: Path, *words: object, code: int = 0, lines: str = "") -> str:
@@ -50,21 +41,11 @@ def await_end(nodes: Cluster, mirror: str, topic: str, end: int) -> None:
     wait_for(f"offset {end} of {topic}", lambda: describe(nodes, mirror)[topic]["partitions"][0]["end_offset"] == end)
 
 
-def await_leaders(nodes: Cluster, topic: str, partitions: int = 1) -> None:
-    """Waits until the partitions serve ListOffsets. A broker listens, and lists a new topic, before that."""
-    ends = {TopicPartition(topic, number): OffsetSpec.latest() for number in range(partitions)}
-    wait_for(f"the leaders of {topic}",
-             lambda: all(it.exception() is None for it in nodes.admin.list_offsets(ends, request_timeout=5).values()))
-
-
-def batches(broker: Broker, partition: str) -> dict[int, bytes]:
-    """The complete batches of a replica by base offset, without the zero padding that Vltava may append."""
+def batches(broker: Node, partition: str) -> dict[int, bytes]:
+    """The complete batches of a replica, by base offset."""
     found = {}
-    for segment in sorted((broker.folder / f"{broker.name}-data" / partition).glob("*.log")):
-        data, position = segment.read_bytes(), 0
-        while position + 12 <= len(data) and (header := struct.unpack_from(">qi", data, position))[1] > 0:
-            if position + 12 + header[1] > len(data):
-                break
-            found[header[0]] = data[position:position + 12 + header[1]]
-            position += 12 + header[1]
+    for batch in broker.batches(partition):
+        offset, length = BATCH_PREFIX.unpack_from(batch)
+        if len(batch) == BATCH_PREFIX.size + length:
+            found[offset] = batch
     return found

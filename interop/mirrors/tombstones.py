@@ -4,11 +4,13 @@ import contextlib
 import random
 from collections.abc import Iterator
 
-from brokers import Cluster, cluster
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from servers import TIMEOUT_SECONDS, CheckError, wait_for
 
-from support import await_leaders, batches, describe, expect, expect_in, vltava
+from harness.cluster import Cluster, cluster
+from harness.expectations import CheckError, expect_equal, expect_in
+from harness.topics import await_leaders
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+from mirrors.support import batches, describe, vltava
 
 TOPICS = ["complete", "missed"]
 KEEP = ["min.compaction.lag.ms=9000000", "delete.retention.ms=9000000"]
@@ -44,7 +46,7 @@ def write_transactions(source: Cluster, keys: int) -> None:
             for key in chance.sample(range(keys), keys // 3):
                 producer.produce(topic, key=str(key), value=chance.randbytes(200) if chance.randrange(4) else None)
             producer.produce(topic, key="gone", value=str(number))
-            expect("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
+            expect_equal("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
         (producer.commit_transaction if number % 3 else producer.abort_transaction)(TIMEOUT_SECONDS)
 
 
@@ -56,7 +58,7 @@ def purge(source: Cluster) -> None:
     def is_purged() -> bool:
         for topic in TOPICS * 2:
             producer.produce(topic, key="filler", value="value")
-        expect("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
+        expect_equal("unsent records", producer.flush(TIMEOUT_SECONDS), 0)
         return all(None not in table(source, topic).values() for topic in TOPICS)
 
     wait_for("the removal of the tombstones", is_purged)
@@ -84,5 +86,5 @@ def check_tombstones(source: Cluster, keys: int = 3000) -> Iterator[str]:
         expect_in("only the source has deleted the key", vltava(target, "mirrors promote old --topics missed", 1))
         vltava(target, "mirrors promote old --topics complete --idle 0 --wait 100")
         copied = {key: value for key, value in table(target, "complete").items() if value is not None}
-        expect("the values", copied, table(source, "complete"))
+        expect_equal("the values", copied, table(source, "complete"))
     yield "after the source has removed tombstones, a tiered copy fails only if it has missed one"

@@ -4,9 +4,12 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-import protocol
-from members import PLAIN, Member, vltava
-from nodes import HERE, LIBS, TIMEOUT_SECONDS, Tools, eventually, expect
+from harness import protocol
+from harness.environment import INTEROP, KAFKA_LIBS
+from harness.expectations import expect_equal
+from harness.kafka_tools import KafkaTools
+from harness.waiting import TIMEOUT_SECONDS, eventually
+from mixed.members import PLAIN, Member, vltava
 
 PLUG_INS = {
     "authorizer.class.name": "PlugIns$Authorizer",
@@ -18,7 +21,6 @@ PLUG_INS = {
 }
 # No client uses the listener INTERNAL, so its GSSAPI needs no key distribution center.
 SETTINGS = f"""\
-controller.listener.names=CONTROLLER
 inter.broker.listener.name=CLIENT
 listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
 sasl.enabled.mechanisms=GSSAPI,PLAIN
@@ -44,15 +46,15 @@ def errors(document: dict[str, Any]) -> list[str]:
     return [finding["check"] for finding in document["findings"] if finding["severity"] == "error"]
 
 
-def start(member: Member, tools: Tools, folder: Path) -> None:
-    classpath = f"{LIBS}/*:{folder}"
-    subprocess.run(["javac", "-proc:none", "-cp", classpath, "-d", folder, HERE / "PlugIns.java"], check=True)
+def start(member: Member, tools: KafkaTools, folder: Path) -> None:
+    classpath = f"{KAFKA_LIBS}/*:{folder}"
+    subprocess.run(["javac", "-proc:none", "-cp", classpath, "-d", folder, INTEROP / "mixed/PlugIns.java"], check=True)
     member.jvm = [*member.jvm, "-cp", classpath]
     # The formatting tool does not have the classes, so their keys are added afterwards.
     member.prepare(tools, f"controller.quorum.voters=1@{member.controller}\n{SETTINGS}", [])
     with member.properties.open("a") as properties:
         properties.writelines(f"{key}={name}\n" for key, name in PLUG_INS.items())
-    member.start()
+    member.spawn()
     eventually("the brokers", lambda: protocol.brokers(member.port), {1})
     server = ["--bootstrap-server", member.address]
     vltava("topics", "create", "archive", "--config", "remote.storage.enable=true", *server)
@@ -68,8 +70,9 @@ def check(member: Member) -> None:
     plug_ins = {f"{key} names {name} (nodes: 1)" for key, name in PLUG_INS.items()}
     others = {"listener INTERNAL uses Kerberos (GSSAPI) (nodes: 1)", "topics use tiered storage: archive",
               "remote.log.storage.system.enable is true (nodes: 1)"}
-    expect("the differing problems", {finding["problem"] for finding in found["findings"]} ^ (plug_ins | others), set())
-    expect("every finding has a remedy", all(finding["remedy"] for finding in found["findings"]), True)
+    problems = {finding["problem"] for finding in found["findings"]}
+    expect_equal("the differing problems", problems ^ (plug_ins | others), set())
+    expect_equal("every finding has a remedy", all(finding["remedy"] for finding in found["findings"]), True)
     on_controller = vltava(*words, "--bootstrap-controller", member.controller, code=3)
     missed = plug_ins - {finding["problem"] for finding in on_controller["findings"]}
-    expect("the plug-ins that the controller does not report", missed, set())
+    expect_equal("the plug-ins that the controller does not report", missed, set())

@@ -1,15 +1,17 @@
 """Producers and consumers on librdkafka. Record values are text."""
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
-from nodes import TIMEOUT_SECONDS, CheckError, Node, eventually, expect
+from harness.expectations import CheckError, expect_equal
+from harness.node import Node
+from harness.waiting import TIMEOUT_SECONDS, eventually
 
 
-def settings(brokers: list[Node], more: dict[str, Any]) -> dict[str, Any]:
+def settings(brokers: Sequence[Node], more: dict[str, Any]) -> dict[str, Any]:
     servers = ",".join(broker.address for broker in brokers)
     return {"bootstrap.servers": servers, "reconnect.backoff.max.ms": 200, "log_level": 2, **more}
 
@@ -17,7 +19,7 @@ def settings(brokers: list[Node], more: dict[str, Any]) -> dict[str, Any]:
 class Writer:
     """A producer that waits for the acknowledgement of each write."""
 
-    def __init__(self, brokers: list[Node], more: dict[str, Any] | None = None) -> None:
+    def __init__(self, brokers: Sequence[Node], more: dict[str, Any] | None = None) -> None:
         more = more or {"enable.idempotence": True}
         self.producer = Producer(settings(brokers, {"batch.num.messages": 20, **more}))
 
@@ -27,11 +29,11 @@ class Writer:
             self.producer.produce(topic, value.encode(), partition=partition,
                                   on_delivery=lambda error, _: errors.append(error))
         self.producer.flush(TIMEOUT_SECONDS)
-        expect(f"the results of writing to {topic}-{partition}", errors, [None] * len(values))
+        expect_equal(f"the results of writing to {topic}-{partition}", errors, [None] * len(values))
 
 
 @contextlib.contextmanager
-def consumer(brokers: list[Node], group: str, more: dict[str, Any] | None = None) -> Iterator[Consumer]:
+def consumer(brokers: Sequence[Node], group: str, more: dict[str, Any] | None = None) -> Iterator[Consumer]:
     common = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50,
               "isolation.level": "read_committed"}
     client = Consumer(settings(brokers, {**common, **(more or {})}))
@@ -47,7 +49,7 @@ def value_of(message: Message) -> str:
     return (message.value() or b"").decode()
 
 
-def expect_records(brokers: list[Node], topic: str, partition: int, wanted: list[str]) -> None:
+def expect_records(brokers: Sequence[Node], topic: str, partition: int, wanted: list[str]) -> None:
     """Reads a partition with read_committed. It must begin with exactly these values."""
     values: list[str] = []
     with consumer(brokers, "reader") as client:
@@ -58,10 +60,10 @@ def expect_records(brokers: list[Node], topic: str, partition: int, wanted: list
             return len(values) >= len(wanted)
 
         eventually(f"{len(wanted)} records can be read from {topic}-{partition}", has_all, True)
-    expect(f"the records of {topic}-{partition}", values, wanted)
+    expect_equal(f"the records of {topic}-{partition}", values, wanted)
 
 
-def committed_offsets(brokers: list[Node], group: str, topic: str) -> list[int]:
+def committed_offsets(brokers: Sequence[Node], group: str, topic: str) -> list[int]:
     """Returns the group's offsets in partitions 0 and 1."""
     with consumer(brokers, group) as client:
         found = client.committed([TopicPartition(topic, 0), TopicPartition(topic, 1)], TIMEOUT_SECONDS)

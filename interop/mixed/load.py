@@ -6,7 +6,8 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from nodes import HERE, CheckError
+from harness.environment import ROOT
+from harness.expectations import CheckError
 
 TEST = "histories::migration::clients_see_no_anomaly_while_nodes_are_replaced"
 REPORTED_LINES = 40
@@ -18,7 +19,7 @@ def test_binary() -> str:
     if given := os.environ.get("HISTORIES_BINARY"):
         return given
     build = ["cargo", "test", "--locked", "--workspace", "--test", "cli", "--no-run", "--message-format=json"]
-    messages = subprocess.run(build, cwd=HERE.parent.parent, stdout=subprocess.PIPE, check=True).stdout.splitlines()
+    messages = subprocess.run(build, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout.splitlines()
     artifacts = [message for message in map(json.loads, messages) if message.get("executable")]
     return next(str(it["executable"]) for it in artifacts if it["target"]["name"] == "cli")
 

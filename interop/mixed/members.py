@@ -1,17 +1,20 @@
 """The nodes of a cluster that migrates. Apache Kafka formats them, and both programs then use the same files."""
 
 import json
-import os
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nodes import CLUSTER_ID, TIMEOUT_SECONDS, VLTAVA, CheckError, Kind, Node, Tools
+from harness.environment import VLTAVA, Kind
+from harness.expectations import CheckError
+from harness.kafka_tools import KafkaTools
+from harness.ports import reserve_address
+from harness.waiting import TIMEOUT_SECONDS
+from mixed.nodes import MixedNode
 
 DIRECTORY_IDS = ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "07R5amHmR32VDA6jHkGbTA"]
 SETTINGS = """\
-controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
 auto.create.topics.enable=false
 default.replication.factor=3
@@ -35,7 +38,6 @@ controller.quorum.fetch.timeout.ms=5000
 # Each program starts from snapshots that the other has written.
 metadata.log.max.record.bytes.between.snapshots=4096
 log.cleaner.dedupe.buffer.size=4194304
-vltava.metrics.listener=
 """
 PLAINTEXT = "listener.security.protocol.map=CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT\n"
 PASSWORD = "node-secret"
@@ -80,26 +82,21 @@ def make_stores(folder: Path) -> str:
             f"ssl.truststore.type=PEM\nssl.truststore.location={folder}/ca.pem\n")
 
 
-class Member(Node):
+class Member(MixedNode):
     """A broker, a controller or both. `port` is the clients' listener."""
 
-    def __init__(self, folder: Path, node_id: int, role: str) -> None:
-        super().__init__(folder, node_id, Kind.KAFKA, role)
-        self.is_broker, self.is_controller = "broker" in role, "controller" in role
-        self.internal = f"127.0.0.1:{self.reserve_port()}"
-        self.controller = f"127.0.0.1:{self.reserve_port()}"
+    def __init__(self, folder: Path, cluster_name: str, node_id: int, roles: str) -> None:
+        super().__init__(folder, cluster_name, node_id, Kind.KAFKA, roles)
+        self.internal = reserve_address()
 
-    def become(self, kind: Kind) -> None:
-        """Chooses the program for the next start."""
-        self.kind = Kind.KAFKA if os.environ.get("AGAINST") == "kafka" else kind
-
-    def prepare(self, tools: Tools, settings: str, flags: list[str]) -> None:
-        """Writes the node's file, and formats its directory with Apache Kafka's tool."""
+    def listeners(self) -> list[str]:
         listeners = [f"CLIENT://{self.address}", f"INTERNAL://{self.internal}"] if self.is_broker else []
-        listeners += [f"CONTROLLER://{self.controller}"] if self.is_controller else []
-        self.properties.write_text(f"process.roles={self.role}\nnode.id={self.id}\nlog.dirs={self.data}\n"
-                                   f"listeners={','.join(listeners)}\n{settings}")
-        tools.run("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(self.properties), *flags)
+        return listeners + ([f"CONTROLLER://{self.controller}"] if self.is_controller else [])
+
+    def prepare(self, tools: KafkaTools, settings: str, flags: list[str]) -> None:
+        """Writes the node's file, and formats its directory with Apache Kafka's tool."""
+        self.configure(settings)
+        self.format(*flags, by=Kind.KAFKA, tools=tools)
 
 
 @dataclass
@@ -110,11 +107,11 @@ class Shape:
     is_dynamic: bool
     is_secure: bool = False
 
-    def members(self, folder: Path) -> list[Member]:
+    def members(self, folder: Path, name: str) -> list[Member]:
         if self.is_combined:
-            return [Member(folder, node_id, "broker,controller") for node_id in [1, 2, 3]]
-        controllers = [Member(folder, node_id, "controller") for node_id in [11, 12, 13]]
-        return controllers + [Member(folder, node_id, "broker") for node_id in [1, 2, 3]]
+            return [Member(folder, name, node_id, "broker,controller") for node_id in [1, 2, 3]]
+        controllers = [Member(folder, name, node_id, "controller") for node_id in [11, 12, 13]]
+        return controllers + [Member(folder, name, node_id, "broker") for node_id in [1, 2, 3]]
 
     def settings(self, voters: list[Member], stores: str) -> str:
         if self.is_dynamic:

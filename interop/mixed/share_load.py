@@ -12,9 +12,11 @@ from typing import Any
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
-import protocol
-from members import vltava
-from nodes import TIMEOUT_SECONDS, CheckError, Node, eventually, expect
+from harness import protocol
+from harness.expectations import CheckError, expect_equal
+from harness.node import Node
+from harness.waiting import TIMEOUT_SECONDS, eventually
+from mixed.members import vltava
 
 GROUP, TOPIC, DEAD_LETTERS = "workers", "jobs", "dlq.jobs"
 PARTITIONS = 3
@@ -79,7 +81,7 @@ class ShareLoad:
     def consume(self, consumer: Any) -> None:
         final = set()
         for message in consumer.poll(ROUND_SECONDS):
-            expect("the error of a record", message.error(), None)
+            expect_equal("the error of a record", message.error(), None)
             position = (message.partition(), message.offset())
             if position in self.confirmed:
                 raise CheckError(f"the share group got {position} again after a confirmed acknowledgement")
@@ -117,7 +119,7 @@ class ShareLoad:
                 headers: dict[str, Any] = dict(message.headers() or [])
                 if headers:
                     missing.discard((int(headers["__dlq.errors.partition"]), int(headers["__dlq.errors.offset"])))
-            dropped = sum(broker.output.read_bytes().count(DROPPED) for broker in self.brokers)
+            dropped = sum(broker.log.read_bytes().count(DROPPED) for broker in self.brokers)
             return missing if len(missing) > dropped else set()
 
         try:

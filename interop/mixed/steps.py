@@ -1,17 +1,19 @@
 """What every mixed cluster must do. Each has one Apache Kafka broker and one Vltava broker."""
 
-import contextlib
 import itertools
 import time
-from collections.abc import Iterator
 from functools import partial
 
 from confluent_kafka import TopicPartition
 
-import protocol
-from clients import Writer, committed_offsets, consumer, expect_records, value_of
-from nodes import METADATA_PARTITION, TIMEOUT_SECONDS, Node, Tools, eventually, expect
-from protocol import Partition
+from harness import protocol
+from harness.checks import Checks
+from harness.expectations import expect_equal
+from harness.kafka_tools import KafkaTools
+from harness.protocol import Partition
+from harness.waiting import TIMEOUT_SECONDS, eventually
+from mixed.clients import Writer, committed_offsets, consumer, expect_records, value_of
+from mixed.nodes import METADATA_PARTITION, MixedNode
 
 # Longer than replica.fetch.wait.max.ms, so the leader has responded to the last fetch of a paused follower.
 LAST_FETCH_SECONDS = 0.5
@@ -23,38 +25,33 @@ def numbered(prefix: str, count: int = 100) -> list[str]:
 
 
 class Steps:
-    """The checks on one cluster. Each prints one line that begins with `right`, or raises CheckError."""
+    """The checks on one cluster. Each step is one of the test's `checks`."""
 
-    def __init__(self, name: str, tools: Tools, controllers: list[Node], kafka: Node, vltava: Node) -> None:
-        self.name, self.tools, self.controllers = name, tools, controllers
+    def __init__(self, checks: Checks, tools: KafkaTools, controllers: list[MixedNode], kafka: MixedNode,
+                 vltava: MixedNode) -> None:
+        self.step = checks.step
+        self.tools, self.controllers = tools, controllers
         self.kafka, self.vltava = kafka, vltava
         self.brokers = [kafka, vltava]
-        self.current = "the cluster starts"
         self.serial = itertools.count()
         self.offsets: dict[tuple[str, str], list[int]] = {}
 
-    @contextlib.contextmanager
-    def step(self, what: str) -> Iterator[None]:
-        self.current, began = what, time.monotonic()
-        yield
-        print(f"right {self.name}: {what} ({time.monotonic() - began:.1f} s)", flush=True)
-
-    def other(self, broker: Node) -> Node:
+    def other(self, broker: MixedNode) -> MixedNode:
         return self.vltava if broker is self.kafka else self.kafka
 
-    def await_brokers(self, *brokers: Node) -> None:
+    def await_brokers(self, *brokers: MixedNode) -> None:
         for broker in brokers:
             eventually(f"the brokers that {broker} lists", partial(protocol.brokers, broker.port),
                        {one.id for one in brokers})
 
-    def await_partitions(self, seen_by: list[Node], topic: str, wanted: list[Partition] | None) -> None:
+    def await_partitions(self, seen_by: list[MixedNode], topic: str, wanted: list[Partition] | None) -> None:
         for broker in seen_by:
             eventually(f"{topic} as {broker} sees it", partial(protocol.partitions, broker.port, topic), wanted)
             for number, partition in enumerate(wanted or []):
                 if partition.leader == broker.id:
                     eventually(f"{broker} leads {topic}", partial(protocol.leads, broker.port, topic, number), True)
 
-    def await_full_isr(self, topic: str, *leaders: Node) -> None:
+    def await_full_isr(self, topic: str, *leaders: MixedNode) -> None:
         isr = {broker.id for broker in self.brokers}
         self.await_partitions(self.brokers, topic, [Partition(leader.id, isr) for leader in leaders])
 
@@ -62,7 +59,7 @@ class Steps:
         eventually(f"both replicas of {partition} have the same bytes",
                    lambda: self.kafka.batches(partition) == self.vltava.batches(partition) != [], True)
 
-    def active_controller(self, broker: Node) -> Node:
+    def active_controller(self, broker: MixedNode) -> MixedNode:
         found = {}
 
         def is_known() -> bool:
@@ -72,15 +69,15 @@ class Steps:
         eventually(f"{broker} describes the quorum", is_known, True)
         return next(controller for controller in self.controllers if controller.id == found["id"])
 
-    def topic(self, prefix: str, *leaders: Node) -> str:
+    def topic(self, prefix: str, *leaders: MixedNode) -> str:
         """Creates a topic with one partition for each leader. The other broker follows."""
         name = f"{prefix}-{next(self.serial)}"
         assignments = [[leader.id, self.other(leader).id] for leader in leaders]
-        expect(f"creating {name}", protocol.create_topic(leaders[0].port, name, assignments), protocol.NONE)
+        expect_equal(f"creating {name}", protocol.create_topic(leaders[0].port, name, assignments), protocol.NONE)
         self.await_full_isr(name, *leaders)
         return name
 
-    def key_on(self, coordinator: Node, key_type: int) -> str:
+    def key_on(self, coordinator: MixedNode, key_type: int) -> str:
         """Returns a new group id or transactional id that this broker coordinates."""
         tried = []
 
@@ -93,10 +90,10 @@ class Steps:
             eventually(f"{coordinator} has loaded", partial(protocol.coordinates, coordinator.port, tried[-1]), True)
         return tried[-1]
 
-    def write_snapshot(self, broker: Node, controllers: list[Node]) -> None:
+    def write_snapshot(self, broker: MixedNode, controllers: list[MixedNode]) -> None:
         """Writes metadata until the controllers have a snapshot. It holds the topic `early`."""
         self.await_brokers(broker)
-        expect("creating early", protocol.create_topic(broker.port, "early", [[broker.id]]), protocol.NONE)
+        expect_equal("creating early", protocol.create_topic(broker.port, "early", [[broker.id]]), protocol.NONE)
 
         def have_snapshots() -> bool:
             protocol.create_topic(broker.port, f"filler-{next(self.serial):0200}", [[broker.id]])
@@ -104,7 +101,7 @@ class Steps:
 
         eventually("the controllers have snapshots", have_snapshots, True)
 
-    def downloads_snapshot(self, node: Node, leader: Node) -> None:
+    def downloads_snapshot(self, node: MixedNode, leader: MixedNode) -> None:
         """The node has just been started with an empty metadata log."""
         with self.step(f"{node} downloads a snapshot from {leader}"):
             self.await_brokers(*self.brokers)
@@ -115,21 +112,21 @@ class Steps:
 
             eventually(f"the metadata log of {node} begins at a snapshot", continues_after_snapshot, True)
             for broker in self.brokers:
-                expect(f"{broker} knows the topic early", "early" in protocol.metadata(broker.port)[1], True)
+                expect_equal(f"{broker} knows the topic early", "early" in protocol.metadata(broker.port)[1], True)
 
-    def forwarding(self, broker: Node) -> None:
+    def forwarding(self, broker: MixedNode) -> None:
         port, witness, topic = broker.port, self.other(broker), f"forwarded-{next(self.serial)}"
         with self.step(f"{broker} forwards admin requests to {self.active_controller(broker)}"):
-            expect("CreateTopics", protocol.create_topic(port, topic, [[broker.id, witness.id]]), protocol.NONE)
-            expect("CreateTopics again", protocol.create_topic(port, topic, [[broker.id]]),
-                   protocol.TOPIC_ALREADY_EXISTS)
+            expect_equal("CreateTopics", protocol.create_topic(port, topic, [[broker.id, witness.id]]), protocol.NONE)
+            expect_equal("CreateTopics again", protocol.create_topic(port, topic, [[broker.id]]),
+                         protocol.TOPIC_ALREADY_EXISTS)
             self.await_full_isr(topic, broker)
-            expect("IncrementalAlterConfigs", protocol.set_config(port, topic, "retention.ms", "86400001"),
-                   protocol.NONE)
+            expect_equal("IncrementalAlterConfigs", protocol.set_config(port, topic, "retention.ms", "86400001"),
+                         protocol.NONE)
             eventually("retention.ms", lambda: protocol.config(witness.port, topic, "retention.ms"), "86400001")
-            expect("CreatePartitions", protocol.create_partitions(port, topic, 3), protocol.NONE)
+            expect_equal("CreatePartitions", protocol.create_partitions(port, topic, 3), protocol.NONE)
             eventually("the partition count", lambda: len(protocol.metadata(witness.port)[1][topic]), 3)
-            expect("DeleteTopics", protocol.delete_topic(port, topic), protocol.NONE)
+            expect_equal("DeleteTopics", protocol.delete_topic(port, topic), protocol.NONE)
             self.await_partitions(self.brokers, topic, None)
 
     def transactions(self) -> None:
@@ -139,10 +136,10 @@ class Steps:
                 topic = self.topic("transactions", *self.brokers)
                 group = self.key_on(self.other(coordinator), protocol.GROUP)
                 self.transact(self.key_on(coordinator, protocol.TRANSACTION), topic, group)
-                expect("the offsets after librdkafka", committed_offsets(self.brokers, group, topic), [1, 1])
-                self.tools.run("transact", coordinator.address, self.key_on(coordinator, protocol.TRANSACTION), topic,
-                               group)
-                expect("the offsets after the Java client", committed_offsets(self.brokers, group, topic), [2, 2])
+                expect_equal("the offsets after librdkafka", committed_offsets(self.brokers, group, topic), [1, 1])
+                self.tools.output("transact", coordinator.address, self.key_on(coordinator, protocol.TRANSACTION),
+                                  topic, group)
+                expect_equal("the offsets after the Java client", committed_offsets(self.brokers, group, topic), [2, 2])
                 self.offsets[group, topic] = [2, 2]
                 for partition in range(2):
                     Writer(self.brokers).write(topic, partition, ["last"])
@@ -191,9 +188,9 @@ class Steps:
                 offset = TopicPartition(topic, member.assignment()[0].partition, 50)
                 member.commit(offsets=[offset], asynchronous=False)
         self.offsets[group, topic] = [50, 50]
-        expect("the committed offsets", committed_offsets(self.brokers, group, topic), [50, 50])
+        expect_equal("the committed offsets", committed_offsets(self.brokers, group, topic), [50, 50])
 
-    def replication(self, leader: Node) -> None:
+    def replication(self, leader: MixedNode) -> None:
         follower, topic = self.other(leader), self.topic("replicated", leader)
         trimmed, writer, unsafe = self.topic("trimmed", leader), Writer([leader]), Writer([leader], {"acks": 1})
         with self.step(f"{follower} replicates acks=all records from {leader}"):
@@ -201,7 +198,7 @@ class Steps:
             self.await_equal_replicas(f"{trimmed}-0")
             writer.write(topic, 0, numbered("first"))
             # The follower has appended a record before the leader acknowledges it.
-            expect("the follower's batches", follower.batches(f"{topic}-0"), leader.batches(f"{topic}-0"))
+            expect_equal("the follower's batches", follower.batches(f"{topic}-0"), leader.batches(f"{topic}-0"))
         with self.step(f"{leader} removes a paused follower from the ISR and adds it again"):
             follower.pause()
             time.sleep(LAST_FETCH_SECONDS)
@@ -212,7 +209,7 @@ class Steps:
             # This acknowledgement shows that the high watermark has passed the offset that is deleted next.
             writer.write(trimmed, 0, ["last"])
             deleted = protocol.delete_records(leader.port, trimmed, 195)
-            expect("DeleteRecords is accepted", deleted in (protocol.NONE, protocol.REQUEST_TIMED_OUT), True)
+            expect_equal("DeleteRecords is accepted", deleted in (protocol.NONE, protocol.REQUEST_TIMED_OUT), True)
             follower.resume()
             self.await_full_isr(topic, leader)
             self.await_equal_replicas(f"{topic}-0")
@@ -220,11 +217,11 @@ class Steps:
         with self.step(f"{follower} restarts its log at the log start offset of {leader}"):
             self.await_full_isr(trimmed, leader)
             kept, original = follower.batches(f"{trimmed}-0"), leader.batches(f"{trimmed}-0")
-            expect("the follower has dropped its old records", b"first-0" in b"".join(kept), False)
-            expect("the follower's batches", kept, original[-len(kept):])
+            expect_equal("the follower has dropped its old records", b"first-0" in b"".join(kept), False)
+            expect_equal("the follower's batches", kept, original[-len(kept):])
             self.rebalance()
 
-    def divergence(self, old: Node) -> None:
+    def divergence(self, old: MixedNode) -> None:
         """Kills a leader that has records which its follower lacks."""
         new, topic = self.other(old), self.topic("diverging", old)
         partition = f"{topic}-0"
@@ -244,19 +241,19 @@ class Steps:
             expect_records([new], topic, 0, wanted)
             self.offsets_survive(new)
         with self.step(f"{old} truncates its diverging records and joins the ISR"):
-            expect("the old leader has diverging records", b"lost-99" in b"".join(old.batches(partition)), True)
-            old.start()
+            expect_equal("the old leader has diverging records", b"lost-99" in b"".join(old.batches(partition)), True)
+            old.spawn()
             self.await_full_isr(topic, new)
             self.await_equal_replicas(partition)
             self.rebalance()
             self.await_full_isr(topic, old)
             expect_records(self.brokers, topic, 0, wanted)
 
-    def offsets_survive(self, broker: Node) -> None:
+    def offsets_survive(self, broker: MixedNode) -> None:
         """The only running broker has loaded the offsets that either coordinator wrote."""
         for (group, topic), wanted in self.offsets.items():
             eventually(f"{broker} coordinates {group}", partial(protocol.coordinates, broker.port, group), True)
-            expect(f"the offsets of {group} on {broker}", committed_offsets([broker], group, topic), wanted)
+            expect_equal(f"the offsets of {group} on {broker}", committed_offsets([broker], group, topic), wanted)
 
     def rebalance(self) -> None:
         """Waits until every replicated partition has both brokers in its ISR, then elects the preferred leaders."""
@@ -268,9 +265,9 @@ class Steps:
 
         self.await_brokers(*self.brokers)
         eventually("the under-replicated topics", lagging, [])
-        expect("ElectLeaders", protocol.elect_preferred_leaders(self.vltava.port), protocol.NONE)
+        expect_equal("ElectLeaders", protocol.elect_preferred_leaders(self.vltava.port), protocol.NONE)
 
-    def controlled_shutdown(self, leader: Node) -> None:
+    def controlled_shutdown(self, leader: MixedNode) -> None:
         """Leaves the broker stopped."""
         follower, topic = self.other(leader), self.topic("handed-over", leader)
         controller = self.active_controller(follower)
@@ -281,23 +278,23 @@ class Steps:
             # A fenced broker loses its partitions too. Only this record shows that the broker asked first.
             wanted = f'"brokerId":{leader.id},'
             changes = [line for line in self.dump_metadata(controller) if wanted in line]
-            expect("the metadata log has the controlled shutdown",
-                   any('"inControlledShutdown":1' in line for line in changes), True)
+            expect_equal("the metadata log has the controlled shutdown",
+                         any('"inControlledShutdown":1' in line for line in changes), True)
             self.await_partitions([follower], topic, [Partition(follower.id, {follower.id})])
             writer.write(topic, 0, numbered("after"))
             expect_records([follower], topic, 0, numbered("before") + numbered("after"))
 
-    def dump_metadata(self, controller: Node) -> list[str]:
+    def dump_metadata(self, controller: MixedNode) -> list[str]:
         # A live segment can end with zero padding, which Apache Kafka's tool takes for corruption.
         copy = controller.data.parent / controller.segments(METADATA_PARTITION)[0].name
         copy.write_bytes(b"".join(controller.batches(METADATA_PARTITION)))
         tool = "org.apache.kafka.tools.DumpLogSegments"
-        return self.tools.run(tool, "--cluster-metadata-decoder", "--files", str(copy)).splitlines()
+        return self.tools.output(tool, "--cluster-metadata-decoder", "--files", str(copy)).splitlines()
 
     def controlled_shutdowns(self) -> None:
         """The last step: it leaves the Apache Kafka broker stopped."""
         self.controlled_shutdown(self.vltava)
-        self.vltava.start()
+        self.vltava.spawn()
         self.rebalance()
         self.controlled_shutdown(self.kafka)
 
@@ -308,6 +305,6 @@ class Steps:
         self.transactions()
         self.groups()
 
-    def faults(self, leader: Node) -> None:
+    def faults(self, leader: MixedNode) -> None:
         self.replication(leader)
         self.divergence(leader)

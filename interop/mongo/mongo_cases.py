@@ -5,7 +5,7 @@ from typing import Any
 
 from bson import json_util
 
-from mongo_server import COMMON, PACKAGE, RARE, STRINGS, Generator
+from mongo.mongo_server import COMMON, PACKAGE, RARE, STRINGS, Generator
 
 
 def formatter(name: str) -> dict[str, str]:

@@ -1,22 +1,19 @@
 """Runs mongo-kafka in Apache's worker and Vltava's connectors on one replica set, and lets each take over.
 
-Prints `same` or `DIFFERENT` for each configuration. Keys, values, schemas, offsets and documents must be identical.
+Keys, values, schemas, offsets and documents must be identical.
 """
 
 import json
-import sys
-import tempfile
-from contextlib import closing
-from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from bson import Decimal128, json_util
-from differences import report
-from servers import ApacheWorker, Node, Worker, wait_for
-from sides import Observations, Record, Side
 
-from mongo_cases import INPUTS, SINKS, SOURCES
-from mongo_server import (
+from connect.differences import compare_observations
+from connect.sides import Observations, Record, Side
+from harness.checks import Checks
+from harness.waiting import wait_for
+from mongo.mongo_cases import INPUTS, SINKS, SOURCES
+from mongo.mongo_server import (
     COMMON,
     DEPRECATED,
     PLUGINS,
@@ -26,7 +23,6 @@ from mongo_server import (
     ReplicaSet,
     expect_no_failure,
     offset,
-    replica_set,
 )
 
 APACHE = {"plugin.path": PLUGINS, "plugin.discovery": "only_scan", "task.shutdown.graceful.timeout.ms": 30_000}
@@ -104,10 +100,10 @@ def show(document: dict[str, Any]) -> Any:
     return json_util.dumps(document, json_options=json_util.CANONICAL_JSON_OPTIONS, sort_keys="series" in document)
 
 
-def compare(mongo: ReplicaSet, sides: list[Side]) -> list[bool]:
+def compare(mongo: ReplicaSet, sides: list[Side], checks: Checks) -> None:
     for topic, (source, _) in SINKS.items():
         sides[0].write(topic, [Record(key, value, [], 1_700_000_000_000) for key, value in INPUTS[source][1]])
-    results = [report("sink", *(observe_sinks(side, mongo) for side in sides))]
+    compare_observations(checks, "sink", *(observe_sinks(side, mongo) for side in sides))
     created = mongo.client.shop.command("create", "common", changeStreamPreAndPostImages={"enabled": True})
     start = {"startup.mode.timestamp.start.at.operation.time": json_util.dumps(created["operationTime"])}
     change(mongo, 0)
@@ -116,36 +112,13 @@ def compare(mongo: ReplicaSet, sides: list[Side]) -> list[bool]:
             common = {"topic.prefix": f"{side.tag}-{name}", "poll.await.time.ms": 500, "startup.mode": "copy_existing"}
             heartbeats = {"heartbeat.topic.name": f"{side.tag}-beats"}
             side.worker.create(name, mongo.connector("Source", "shop") | common | start | heartbeats | keys)
-    results.append(report("copy", *(observe_sources(side, 0) for side in sides)))
+    compare_observations(checks, "copy", *(observe_sources(side, 0) for side in sides))
     change(mongo, 1)
-    results.append(report("stream", *(observe_sources(side, 1) for side in sides)))
+    compare_observations(checks, "stream", *(observe_sources(side, 1) for side in sides))
     token = mongo.client.shop.last.watch()
     mongo.client.shop.last.insert_one({})
     for side in sides:
         keys = {"startup.mode": "timestamp", "poll.await.time.ms": 20_000}
         side.worker.create("offsets", mongo.connector("Source", "shop", "last") | start | keys)
     last = token.next()["_id"]
-    return [*results, report("offsets", *(observe_offset(side, last) for side in reversed(sides)))]
-
-
-def main() -> int:
-    with (tempfile.TemporaryDirectory(prefix="mongo-") as name,
-          Node(Path(name), {"log.retention.ms": -1, "vltava.durability": "kafka"}) as node,
-          replica_set(node.folder, "mongod") as mongo,
-          ApacheWorker(node.folder, node, "side1", APACHE) as apache,
-          Worker(node.folder, node, "side2") as vltava,
-          closing(Worker(node.folder, node, "side1", name="successor")) as successor):
-        sides = [Side(tag, worker, node, cast(Any, None)) for tag, worker in [("side1", apache), ("side2", vltava)]]
-        results = compare(mongo, sides)
-        # The second side keeps its worker, and so has the expected records.
-        for number, part, worker in [(2, "takeover", successor), (3, "return", apache)]:
-            sides[0].worker.stop()
-            change(mongo, number)
-            sides[0].worker = worker
-            worker.start()
-            results.append(report(part, *(observe_sources(side, number) for side in sides)))
-    return 0 if all(results) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    compare_observations(checks, "offsets", *(observe_offset(side, last) for side in reversed(sides)))

@@ -1,29 +1,28 @@
 """Copies generated MongoDB collections through the source and the sink, and kills the worker and the database.
 
-Prints `right` or `WRONG` for each check. With `--long`, the replica set has three members and there are more rounds.
+With `--long`, the replica set has three members and there are more rounds.
 """
 
 import contextlib
 import json
-import os
 import re
 import subprocess
-import sys
-import tempfile
 import threading
 import time
-import traceback
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from pymongo.errors import PyMongoError
-from servers import HERE, Node, Worker, wait_for
-from topics import create_topic, expect
 
-from mongo_edges import EDGES, LONG_EDGES
-from mongo_rig import BYTES, COPY, EVENTS, SEED, Rig
-from mongo_server import (
+from connect.servers import Worker
+from harness.environment import IS_LONG, ROOT
+from harness.expectations import expect
+from harness.ports import reserve_port
+from harness.topics import create_topic
+from harness.waiting import wait_for
+from mongo.mongo_edges import EDGES, LONG_EDGES
+from mongo.mongo_rig import BYTES, COPY, EVENTS, SEED, Rig
+from mongo.mongo_server import (
     COMMON,
     DEPRECATED,
     PACKAGE,
@@ -34,11 +33,9 @@ from mongo_server import (
     connect,
     offset,
     raw,
-    replica_set,
     stop,
 )
 
-IS_LONG = os.environ.get("LONG") == "true"
 SESSIONS = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
 SETTINGS = {**STRINGS, **SESSIONS, **{f"consumer.{key}": value for key, value in SESSIONS.items()},
             "consumer.isolation.level": "read_committed", "offset.flush.interval.ms": 300,
@@ -69,7 +66,7 @@ def copy_equals_the_source_under_kills(rig: Rig) -> None:
     orders.insert_one(generator.every_value("copied"))
     generator.changes(orders, 30)
     create_topic(rig.node, "mongo.shop.orders", 3)
-    page = (HERE.parent.parent / "docs/connectors/mongodb.md").read_text()
+    page = (ROOT / "docs/connectors/mongodb.md").read_text()
     for text in re.findall(r"```json\n(.*?)```", page, re.DOTALL):
         example = json.loads(text)
         rig.worker.create(example["name"], example["config"] | {"connection.uri": rig.mongo.uri})
@@ -253,7 +250,7 @@ def tls_and_passwords_are_checked(rig: Rig) -> None:
             errors = [error for it in result["configs"] for error in it["value"]["errors"]]
             expect(problem in json.dumps(result) and "hunter" not in str(errors), f"{uri}: {errors}")
         # The SQL connectors also take certificates from a URL. They read them before they connect to this closed port.
-        closed = f"127.0.0.1:{server.reserve_port()}/a?user=a&sslmode=verify-ca"
+        closed = f"127.0.0.1:{reserve_port()}/a?user=a&sslmode=verify-ca"
         for name, option in [("postgresql", "sslrootcert"), ("mysql", "serverSslCert")]:
             config = {"connector.class": "JdbcSourceConnector", "mode": "bulk", "topic.prefix": "a",
                       "connection.url": f"jdbc:{name}://{closed}&{option}={folder}/ca.pem"}
@@ -266,26 +263,3 @@ CHECKS = [*EDGES, copy_equals_the_source_under_kills, interrupted_copy_reports_d
           record_changes_only_its_own_document, retry_does_not_duplicate_documents,
           *([exactly_once_has_each_event_once, tls_and_passwords_are_checked, *LONG_EDGES] if IS_LONG else []),
           expired_token_stops_the_task_or_goes_to_the_queue]
-
-
-def main() -> int:
-    failures = 0
-    with (tempfile.TemporaryDirectory(prefix="mongo-") as name,
-          Node(Path(name), {"group.min.session.timeout.ms": 1000}) as node,
-          replica_set(node.folder, "mongod", 3 if IS_LONG else 1, oplog_megabytes=8) as mongo,
-          Worker(node.folder, node, "mongo", SETTINGS) as worker):
-        for check in [it for it in CHECKS if it.__name__.startswith(tuple(sys.argv[1:]) or "")]:
-            try:
-                check(Rig(node, mongo, worker))
-                print("right", check.__name__, flush=True)
-            except Exception:  # noqa: BLE001 - the other checks must still run
-                print("WRONG", check.__name__, traceback.format_exc(), flush=True)
-                failures += 1
-            worker.start()
-            for connector in worker.call("GET", "/connectors"):
-                worker.call("DELETE", f"/connectors/{connector}")
-    return failures
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -5,12 +5,13 @@ import signal
 import time
 
 import bson
-from servers import Worker, wait_for
-from topics import expect
 
-from mongo_proxy import DelayingProxy
-from mongo_rig import COPY, EVENTS, Rig
-from mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replica_set, stop
+from connect.servers import Worker
+from harness.expectations import expect
+from harness.waiting import wait_for
+from mongo.mongo_proxy import DelayingProxy
+from mongo.mongo_rig import COPY, EVENTS, Rig
+from mongo.mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replica_set, stop
 
 DOCUMENTS = {"publish.full.document.only": True}
 TOLERANT = {"errors.tolerance": "all"}

@@ -6,10 +6,12 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from servers import CheckError, Node, Worker, wait_for
-from topics import Reader, create_topic
-
-from mongo_server import PACKAGE, ReplicaSet, offset
+from connect.servers import Worker
+from harness.expectations import CheckError
+from harness.node import Node
+from harness.topics import Reader, create_topic
+from harness.waiting import wait_for
+from mongo.mongo_server import PACKAGE, ReplicaSet, offset
 
 SEED = int(os.environ.get("SEED") or 1)
 BYTES = {f"{part}.converter": "ByteArrayConverter" for part in ("key", "value")}

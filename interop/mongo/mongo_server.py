@@ -1,7 +1,6 @@
 """A MongoDB replica set, and generated documents and changes for it."""
 
 import contextlib
-import os
 import random
 import shutil
 import struct
@@ -13,12 +12,16 @@ import bson
 import pymongo
 from bson.raw_bson import RawBSONDocument
 from pymongo.errors import PyMongoError
-from servers import HERE, Server, Worker, wait_for
-from topics import expect
+
+from connect.servers import Worker
+from harness.environment import CACHE, installed
+from harness.expectations import expect
+from harness.server import Server
+from harness.waiting import wait_for
 
 # `./test --only tools` installs the server, and `interop/run` downloads MongoDB's own connector.
-MONGOD = (Path("/opt/vltava-test") if os.geteuid() == 0 else HERE.parent.parent / "target") / "mongodb/bin/mongod"
-PLUGINS = HERE.parent / ".cache/mongo-kafka-2.0.1"
+MONGOD = installed("mongodb/bin/mongod")
+PLUGINS = CACHE / "mongo-kafka-2.0.1"
 PACKAGE = "com.mongodb.kafka.connect"
 STRINGS = {f"{part}.converter": "org.apache.kafka.connect.storage.StringConverter" for part in ("key", "value")}
 # Values that every format and an inferred schema can carry.

@@ -11,11 +11,14 @@ from pathlib import Path
 
 import bson
 from bson import json_util
-from servers import ApacheWorker, Node, Worker, wait_for
-from speed import APACHE_JVM, FLAT, cpu_seconds, megabytes
-from topics import command, consumer, create_topic, expect, position
 
-from mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
+from connect.servers import ApacheWorker, Worker
+from connect.speed import APACHE_JVM, FLAT, cpu_seconds, megabytes
+from harness.expectations import expect
+from harness.node import Node, SingleNode
+from harness.topics import command, consumer, create_topic, position
+from harness.waiting import wait_for
+from mongo.mongo_server import PLUGINS, STRINGS, ReplicaSet, expect_no_failure, replica_set, stop
 
 DOCUMENTS = int(60_000 * float(os.environ.get("CONNECT_SPEED_SCALE") or 1))
 SIZES = {"users": DOCUMENTS, "large": DOCUMENTS * 10}
@@ -63,7 +66,8 @@ class Bench:
 
 def main() -> None:
     with (tempfile.TemporaryDirectory(prefix="mongo-speed-") as name,
-          Node(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0}, "speed-node") as node,
+          SingleNode(Path(name), {"vltava.durability": "kafka", "log.segment.delete.delay.ms": 0},
+                     "speed-node") as node,
           replica_set(Path(name), "speed-mongod") as mongo):
         bench = Bench(node, mongo)
         settings = {**STRINGS, "plugin.path": PLUGINS, "plugin.discovery": "only_scan",

@@ -7,6 +7,9 @@ import subprocess
 import sys
 import time
 
+from harness.environment import INTEROP
+from harness.waiting import wait_for
+
 BOOTSTRAP = os.environ.get("BOOTSTRAP") or sys.exit("BOOTSTRAP must name the broker, for example 127.0.0.1:9092")
 REPLICATION_FACTOR = int(os.environ.get("REPLICATION_FACTOR", "1"))
 PATIENCE = 30.0
@@ -24,20 +27,14 @@ def fresh(what):
 
 def eventually(what, ask, fits):
     """Asks again and again until the answer fits and returns it; fails with the last answer."""
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        answer = ask()
-        if fits(answer):
-            return answer
-        assert time.monotonic() < deadline, f"never true: {what}; last answer: {answer!r}"
-        time.sleep(0.02)
+    return wait_for(what, ask, PATIENCE, until=fits, transient=(), max_delay=0.02)
 
 
 @contextlib.contextmanager
 def doomed_member(client, topic, group):
     """A group member in a process of its own. It is killed at the end of the block: its sockets close and nobody says goodbye."""
-    program = os.path.join(os.path.dirname(os.path.abspath(__file__)), "member.py")
-    process = subprocess.Popen([sys.executable, program, client, topic, group], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+    command = [sys.executable, "-m", "python.member", client, topic, group]
+    process = subprocess.Popen(command, cwd=INTEROP, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
     try:
         yield process
     finally:

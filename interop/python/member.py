@@ -1,13 +1,13 @@
-"""One group member, run until it is killed: `member.py CLIENT TOPIC GROUP`."""
+"""One group member, run until it is killed: `python -m python.member CLIENT TOPIC GROUP`."""
 
 import asyncio
 import sys
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, SESSION_TIMEOUT_MS
+from python.broker import BOOTSTRAP, HEARTBEAT_MS, SESSION_TIMEOUT_MS
 
 
 def confluent(topic, group):
-    from test_confluent import consumer
+    from python.test_confluent import consumer
 
     member = consumer(group)
     member.subscribe([topic])
@@ -16,7 +16,7 @@ def confluent(topic, group):
 
 
 def kafka_python(topic, group):
-    from test_kafka_python import join
+    from python.test_kafka_python import join
 
     member = join(group, topic)
     while True:

@@ -9,7 +9,15 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, fresh
+from python.broker import (
+    BOOTSTRAP,
+    HEARTBEAT_MS,
+    PATIENCE,
+    REPLICATION_FACTOR,
+    SESSION_TIMEOUT_MS,
+    doomed_member,
+    fresh,
+)
 
 
 def with_admin(test):

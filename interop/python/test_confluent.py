@@ -24,7 +24,16 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
+from python.broker import (
+    BOOTSTRAP,
+    HEARTBEAT_MS,
+    PATIENCE,
+    REPLICATION_FACTOR,
+    SESSION_TIMEOUT_MS,
+    doomed_member,
+    eventually,
+    fresh,
+)
 
 
 def consumer(group=None):

@@ -3,8 +3,8 @@
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupType, KafkaException, Producer, TopicPartition
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, SESSION_TIMEOUT_MS, eventually, fresh
-from test_confluent import admin, await_partitions, new_topic, poll, produce  # noqa: F401
+from python.broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, SESSION_TIMEOUT_MS, eventually, fresh
+from python.test_confluent import admin, await_partitions, new_topic, poll, produce  # noqa: F401
 
 
 def member(group, **settings):

@@ -8,7 +8,16 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetad
 from kafka.admin import AlterConfigOp, ConfigResource, ConfigResourceType, OffsetSpec
 from kafka.errors import TopicAlreadyExistsError
 
-from broker import BOOTSTRAP, HEARTBEAT_MS, PATIENCE, REPLICATION_FACTOR, SESSION_TIMEOUT_MS, doomed_member, eventually, fresh
+from python.broker import (
+    BOOTSTRAP,
+    HEARTBEAT_MS,
+    PATIENCE,
+    REPLICATION_FACTOR,
+    SESSION_TIMEOUT_MS,
+    doomed_member,
+    eventually,
+    fresh,
+)
 
 
 def consumer(group=None):

@@ -9,17 +9,17 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-import compare
-from brokers import INTEROP, KAFKA_LIBS, Cluster
-from servers import TIMEOUT_SECONDS, VLTAVA, wait_for
-from topics import expect
-
-from deliveries import IS_APACHE, SEED
-from workers import Queue, Worker
+from harness.cluster import Cluster
+from harness.environment import ROOT, VLTAVA
+from harness.expectations import expect
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+from queues.deliveries import IS_APACHE, SEED
+from queues.workers import Queue, Worker
+from tools import compare
 
 
 def check_page(nodes: Cluster, report: Callable[[str], None]) -> None:
-    page = (INTEROP.parent / "docs/queues.md").read_text()
+    page = (ROOT / "docs/queues.md").read_text()
     script = f'vltava() {{ "{VLTAVA}" "$@"; }}\n' + "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
     environment = {"PATH": os.environ["PATH"], "HOME": str(nodes.folder), "VLTAVA_BOOTSTRAP_SERVER": nodes.bootstrap}
     done = subprocess.run(["bash", "-e", "-c", script], env=environment, capture_output=True, text=True, check=False,
@@ -144,47 +144,35 @@ def check_verifiable(nodes: Cluster, report: Callable[[str], None]) -> None:
     report("kafka-verifiable-share-consumer follows its pattern")
 
 
-def check_tools(nodes: Cluster, report: Callable[[str], None]) -> None:
-    os.environ.update(BOOTSTRAP=nodes.bootstrap, KAFKA_LIBS=str(KAFKA_LIBS))
-    compare.CLASSES.update({
-        "kafka-share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
-        "kafka-console-share-consumer": "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
-        "kafka-share-consumer-perf-test": "org.apache.kafka.tools.ShareConsumerPerformance",
-    })
-    queue, both = Queue(nodes, "tools"), compare.Comparison()
+def check_tools(nodes: Cluster, both: compare.Comparison) -> None:
+    queue = Queue(nodes, "tools")
 
     def groups(*lines: str) -> None:
         for line in lines:
             both.same("kafka-share-groups", *line.split(), hide=[*compare.WORDS, r"(?<=Error: )(?!Exec|Delet).*"])
 
-    try:
-        queue.run("produce tools", text="a\nb\nc\n")
-        both.write("offsets.csv", "tools,0,2\n")
-        reset, describe = "--reset-offsets --group {own}", "--describe --group {own}"
-        groups(f"{reset} --topic tools --to-earliest", f"{reset} --topic tools --to-offset 9 --dry-run",
-               f"{reset} --topic tools:0 --to-offset 1 --execute", describe,
-               f"{reset} --all-topics --to-current --export --dry-run", f"{reset} --from-file offsets.csv --execute")
-        for flags in (["--release"], ["--reject"]):
-            both.same("kafka-console-share-consumer", "--topic", "tools", "--group", "{own}", "--max-messages", "1",
-                      "--formatter-property", "print.delivery=true", *flags)
-        groups(f"{reset} --all-topics --to-datetime 2020-01-01T00:00:00.000 --execute")
-        both.same("kafka-share-consumer-perf-test", "--topic", "tools", "--group", "{own}", "--num-records", "3",
-                  "--show-consumer-stats", "--timeout", "60000", hide=[r"\d+-[-\d :]+|\d+\.\d+|\d+(?=\n)"])
-        with Worker(queue, "librdkafka"):
-            queue.wait_until_finished()
-            groups(*(f"--describe --group tools {view} {verbose}" for view in ("", "--members", "--state")
-                     for verbose in ("", "--verbose")))
-            # The order is unspecified: Java's depends on hash collisions of the random group names.
-            for flags in ([], ["--state", "empty"]):
-                both.same("kafka-share-groups", "--list", *flags, sort=True)
-            groups("--delete --group tools --group none",
-                   "--reset-offsets --group tools --all-topics --to-latest --execute",
-                   "--delete-offsets --group tools --topic tools", "--describe --group none")
-            both.same("kafka-consumer-groups", "--describe", "--group", "tools", hide=compare.WORDS)
-        groups("--delete-offsets --group {own} --topic tools", describe, f"{describe} --members",
-               "--delete --group {own}")
-    finally:
-        both.java.process.kill()
-        both.java.process.wait()
-    expect(not both.failed, f"{both.failed} commands differ from Apache Kafka's tools")
-    report("the share tools print the same as Apache Kafka's")
+    queue.run("produce tools", text="a\nb\nc\n")
+    both.write("offsets.csv", "tools,0,2\n")
+    reset, describe = "--reset-offsets --group {own}", "--describe --group {own}"
+    groups(f"{reset} --topic tools --to-earliest", f"{reset} --topic tools --to-offset 9 --dry-run",
+           f"{reset} --topic tools:0 --to-offset 1 --execute", describe,
+           f"{reset} --all-topics --to-current --export --dry-run", f"{reset} --from-file offsets.csv --execute")
+    for flags in (["--release"], ["--reject"]):
+        both.same("kafka-console-share-consumer", "--topic", "tools", "--group", "{own}", "--max-messages", "1",
+                  "--formatter-property", "print.delivery=true", *flags)
+    groups(f"{reset} --all-topics --to-datetime 2020-01-01T00:00:00.000 --execute")
+    both.same("kafka-share-consumer-perf-test", "--topic", "tools", "--group", "{own}", "--num-records", "3",
+              "--show-consumer-stats", "--timeout", "60000", hide=[r"\d+-[-\d :]+|\d+\.\d+|\d+(?=\n)"])
+    with Worker(queue, "librdkafka"):
+        queue.wait_until_finished()
+        groups(*(f"--describe --group tools {view} {verbose}" for view in ("", "--members", "--state")
+                 for verbose in ("", "--verbose")))
+        # The order is unspecified: Java's depends on hash collisions of the random group names.
+        for flags in ([], ["--state", "empty"]):
+            both.same("kafka-share-groups", "--list", *flags, sort=True)
+        groups("--delete --group tools --group none",
+               "--reset-offsets --group tools --all-topics --to-latest --execute",
+               "--delete-offsets --group tools --topic tools", "--describe --group none")
+        both.same("kafka-consumer-groups", "--describe", "--group", "tools", hide=compare.WORDS)
+    groups("--delete-offsets --group {own} --topic tools", describe, f"{describe} --members",
+           "--delete --group {own}")

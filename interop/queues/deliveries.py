@@ -6,15 +6,15 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
-from brokers import Cluster
-from servers import TIMEOUT_SECONDS, VLTAVA, wait_for
-from topics import expect
+from harness.cluster import Cluster
+from harness.environment import AGAINST, IS_LONG, VLTAVA, Kind
+from harness.expectations import expect
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+from queues.workers import CLIENTS, DELIVERY_LIMIT, Queue, Worker, counts
 
-from workers import CLIENTS, DELIVERY_LIMIT, Queue, Worker, counts
-
-IS_APACHE = os.environ.get("AGAINST") == "kafka"
+IS_APACHE = AGAINST is Kind.KAFKA
 SEED = int(os.environ.get("SEED", "1"))
-EXTRA_KILLS = 15 if os.environ.get("LONG") == "true" else 0
+EXTRA_KILLS = 15 if IS_LONG else 0
 ATTEMPTS = {"accept": 1, "renew": 1, "reject": 1, "retry": 2, "fail": DELIVERY_LIMIT}
 DEAD = ("reject", "fail")
 

@@ -11,22 +11,22 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Any
 
 import confluent_kafka
-from brokers import INTEROP, KAFKA_LIBS, Cluster
-from servers import QUICK_JVM, TIMEOUT_SECONDS, VLTAVA, Server, wait_for
-from topics import expect
 
-HERE = Path(__file__).resolve().parent
-# `interop/run` builds the Java and Go workers into this directory.
-BUILT = INTEROP / ".cache/queues"
+from harness.cluster import Cluster
+from harness.environment import CACHE, INTEROP, VLTAVA
+from harness.expectations import expect
+from harness.java import kafka_java
+from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+
+# `interop/run` builds the Java and Go workers.
 CLIENTS = {
-    "java": ["java", *QUICK_JVM, f"-Dlog4j2.configurationFile={INTEROP / 'kafka/log4j2.xml'}",
-             "-cp", f"{KAFKA_LIBS}/*:{BUILT}", "Worker"],
-    "librdkafka": [sys.executable, str(HERE / "worker.py")],
-    "franz-go": [str(BUILT / "worker")],
+    "java": [*kafka_java(classes=[CACHE / "queues"]), "Worker"],
+    "librdkafka": [sys.executable, str(INTEROP / "queues/worker.py")],
+    "franz-go": [str(CACHE / "go/worker")],
 }
 DELIVERY_LIMIT = 5
 

@@ -1,4 +1,4 @@
-"""Starts registries, and calls them and the command line. It builds on `../connect/servers.py`."""
+"""Starts registries, and calls them and the command line."""
 
 import contextlib
 import json
@@ -12,7 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from servers import VLTAVA, CheckError, Node, Server
+from harness.environment import AGAINST, VLTAVA, Kind
+from harness.expectations import CheckError
+from harness.node import SingleNode
+from harness.server import Server
 
 REQUEST_SECONDS = 40
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -41,8 +44,8 @@ class Registry(Server):
 
 
 @dataclass
-class Cluster:
-    """A broker and a registry."""
+class Endpoints:
+    """The addresses of a broker and a registry."""
 
     bootstrap: str
     url: str
@@ -58,9 +61,10 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster() -> Iterator[Cluster]:
+def cluster() -> Iterator[Endpoints]:
     """A registry on a new node, or on the runner's broker with `--against kafka`."""
     with tempfile.TemporaryDirectory(prefix="registry-") as name, contextlib.ExitStack() as running:
-        folder, is_kafka = Path(name), os.environ.get("AGAINST") == "kafka"
-        bootstrap = os.environ["BOOTSTRAP"] if is_kafka else running.enter_context(Node(folder)).address
-        yield Cluster(bootstrap, running.enter_context(Registry(folder, bootstrap, f"_schemas-{folder.name}")).url)
+        folder = Path(name)
+        is_kafka = AGAINST is Kind.KAFKA
+        bootstrap = os.environ["BOOTSTRAP"] if is_kafka else running.enter_context(SingleNode(folder)).address
+        yield Endpoints(bootstrap, running.enter_context(Registry(folder, bootstrap, f"_schemas-{folder.name}")).url)

@@ -15,9 +15,12 @@ import time
 from pathlib import Path
 
 import fastavro  # type: ignore[import-not-found]
-from servers import VLTAVA, CheckError, Node, Server
 
-from registries import Cluster, Registry, call
+from harness.environment import VLTAVA
+from harness.expectations import CheckError
+from harness.node import Node, SingleNode
+from harness.server import Server
+from registry.registries import Endpoints, Registry, call
 
 SCALE = float(os.environ.get("SCALE", "1"))
 SCHEMA_COUNTS = [int(10_000 * SCALE), int(100_000 * SCALE)]
@@ -88,7 +91,7 @@ def load(folder: Path, node: Node, topic: str, count: int) -> tuple[float, float
 
 def measure_loading(folder: Path, node: Node, count: int, separators: tuple[str, str]) -> str:
     """Returns the topic. The registry must remember each key that does not have Confluent's compact spelling."""
-    topic, tools = f"schemas-{count}{'' if separators == COMPACT else '-with-spaces'}", Cluster(node.address, "")
+    topic, tools = f"schemas-{count}{'' if separators == COMPACT else '-with-spaces'}", Endpoints(node.address, "")
     tools.vltava("topics", "create", topic, "--config", "cleanup.policy=compact")
     records = "".join(stored_schema(number, separators) for number in range(1, count + 1))
     tools.vltava("produce", topic, "--key-separator", "\t", text=records)
@@ -108,8 +111,8 @@ def measure_lookups(folder: Path, node: Node, topic: str, count: int) -> None:
 
 
 def idle_mb(folder: Path, name: str, listener: str) -> float:
-    with Node(folder, {"vltava.registry.listener": listener}, name) as node:
-        Cluster(node.address, "").vltava("topics", "list")
+    with SingleNode(folder, {"vltava.registry.listener": listener}, name) as node:
+        Endpoints(node.address, "").vltava("topics", "list")
         time.sleep(1)
         return resident_mb(node)
 
@@ -121,7 +124,8 @@ def measure_decoding(folder: Path, node: Node) -> None:
     (folder / "order.avsc").write_text(json.dumps(ORDER))
     with Registry(folder, node.address) as registry:
         lines = "".join(json.dumps(order) + "\n" for order in orders) * (RECORDS // len(orders))
-        Cluster(node.address, registry.url).vltava("produce", "orders", "--schema", f"{folder}/order.avsc", text=lines)
+        Endpoints(node.address, registry.url).vltava("produce", "orders", "--schema", f"{folder}/order.avsc",
+                                                     text=lines)
         consume = ["consume", "orders", "-b", node.address, "--registry", registry.url]
         ours = statistics.median(timed(*consume)[1] - timed(*consume, "--raw")[1] for _ in range(ROUNDS))
     schema, payloads = fastavro.parse_schema(ORDER), io.BytesIO()
@@ -142,7 +146,7 @@ def main() -> None:
                  for it in range(ROUNDS)]
         plain, idle = map(statistics.median, zip(*pairs, strict=True))
         print(f"an idle node: {plain:.1f} MB; with a registry: {idle:.1f} MB ({idle - plain:+.1f} MB)")
-        with Node(folder, {"vltava.durability": "kafka"}) as node:
+        with SingleNode(folder, {"vltava.durability": "kafka"}) as node:
             for count in SCHEMA_COUNTS:
                 measure_lookups(folder, node, measure_loading(folder, node, count, COMPACT), count)
             measure_loading(folder, node, SCHEMA_COUNTS[-1], WITH_SPACES)

@@ -12,10 +12,11 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from registries import call, cluster
+from harness.environment import CACHE, IS_LONG
+from registry.registries import call, cluster
 
 HERE = Path(__file__).resolve().parent
-SCHEMAS, MUTATIONS = (400, 25) if os.environ.get("LONG") == "true" else (40, 15)
+SCHEMAS, MUTATIONS = (400, 25) if IS_LONG else (40, 15)
 DEFAULTS = {"null": None, "boolean": True, "int": 1, "long": 1, "float": 1.5, "double": 1.5, "string": "", "bytes": ""}
 
 
@@ -101,7 +102,7 @@ def objects(node: Any) -> list[dict[str, Any]]:
 
 
 def java_verdicts(pairs: list[tuple[str, str]]) -> list[str]:
-    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", os.environ["AVRO_LIBS"] + "/*",
+    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{CACHE}/avro-1.12.1/*",
                str(HERE / "Checker.java")]
     lines = "".join(f"{old}\t{new}\n" for old, new in pairs)
     return subprocess.run(command, input=lines, text=True, stdout=subprocess.PIPE, check=True).stdout.splitlines()

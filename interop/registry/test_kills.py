@@ -1,55 +1,38 @@
 """Clients register schemas on three nodes while each node is killed in turn. No id may be lost or given out twice."""
 
-import contextlib
 import http.client
 import itertools
-import subprocess
 import tempfile
 import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from servers import HEALTH, VLTAVA, Server, wait_for, write_properties
-
-from registries import call
+from harness.cluster import Cluster
+from harness.node import Node, Settings
+from harness.ports import reserve_address
+from harness.waiting import wait_for
+from registry.registries import call
 
 CLIENTS = 3
 # The registrations that must succeed after each kill and after each restart.
 PROGRESS = 6
+SETTINGS = {"min.insync.replicas": 2, "transaction.state.log.num.partitions": 1, "broker.heartbeat.interval.ms": 300,
+            "broker.session.timeout.ms": 2500}
 
 
-class Member(Server):
+class Member(Node):
     """A broker and controller with the registry inside."""
 
     def __init__(self, folder: Path, number: int) -> None:
-        super().__init__(f"member-{number}", folder)
-        self.number = number
-        self.controller, self.registry = (f"127.0.0.1:{self.reserve_port()}" for _ in range(2))
+        super().__init__(f"member-{number}", folder, number)
+        self.registry = reserve_address()
 
-    def format(self, members: list["Member"]) -> None:
-        file = write_properties(self.folder / f"{self.name}.properties", {
-            "process.roles": "broker,controller",
-            "node.id": self.number,
-            "controller.quorum.voters": ",".join(f"{member.number}@{member.controller}" for member in members),
-            "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{self.controller}",
-            "log.dirs": self.folder / self.name,
-            "min.insync.replicas": 2,
-            "transaction.state.log.num.partitions": 1,
-            "broker.heartbeat.interval.ms": 300,
-            "broker.session.timeout.ms": 2500,
-            "vltava.metrics.listener": "",
-            "vltava.registry.listener": self.registry,
-        })
-        subprocess.run([VLTAVA, "format", "-t", "A" * 21 + "w", "-c", file], check=True, stdout=subprocess.DEVNULL)
-        self.command = [str(VLTAVA), "serve", str(file)]
-
-    def is_cluster_healthy(self) -> bool:
-        command = [VLTAVA, *HEALTH, "-b", self.address]
-        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    def configure(self, *layers: Settings) -> None:
+        super().configure(*layers, {"vltava.registry.listener": self.registry})
 
     def call(self, path: str, body: object = None) -> tuple[int, Any]:
         """A node that is down counts as the status 503."""
@@ -62,10 +45,10 @@ class Member(Server):
 class Kills(unittest.TestCase):
     def setUp(self) -> None:
         folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="registry-")))
-        self.members = [self.enterContext(contextlib.closing(Member(folder, number))) for number in (1, 2, 3)]
-        for member in self.members:
-            member.format(self.members)
-            member.spawn()
+        self.members = [Member(folder, number) for number in (1, 2, 3)]
+        self.cluster = Cluster("kills", folder, self.members)
+        self.cluster.format(SETTINGS)
+        self.enterContext(self.cluster)
         for member in self.members:
             wait_for("a registry", lambda member=member: member.call("/subjects")[0] == 200)
         self.acknowledged: list[tuple[int, str]] = []
@@ -101,7 +84,7 @@ class Kills(unittest.TestCase):
                     member.kill()
                     progress()
                     member.start()
-                    wait_for("full ISRs", member.is_cluster_healthy)
+                    wait_for("full ISRs", partial(self.cluster.is_healthy, member))
                     progress()
             finally:
                 self.is_over.set()

@@ -2,17 +2,17 @@
 
 import base64
 import json
-import os
 import unittest
 
-from generated import FORMATS
-from registries import Cluster, call, cluster
+from harness.environment import IS_LONG
+from registry.generated import FORMATS
+from registry.registries import Endpoints, call, cluster
 
-SCHEMAS = 60 if os.environ.get("LONG") == "true" else 4
+SCHEMAS = 60 if IS_LONG else 4
 
 
 class RoundTrips(unittest.TestCase):
-    def copy(self, running: Cluster, topic: str, kind: str, schema: str, payloads: list[bytes]) -> None:
+    def copy(self, running: Endpoints, topic: str, kind: str, schema: str, payloads: list[bytes]) -> None:
         _, registered = call(f"{running.url}/subjects/{topic}/versions", {"schemaType": kind, "schema": schema})
         values = [base64.b64encode(registered["id"].to_bytes(5) + payload).decode() for payload in payloads]
         running.vltava("topics", "create", topic)

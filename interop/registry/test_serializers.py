@@ -19,7 +19,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
-from registries import Cluster, cluster
+from registry.registries import Endpoints, cluster
 
 MONEY = {"type": "record", "name": "Money", "namespace": "shop", "fields": [
     {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}}]}
@@ -53,7 +53,7 @@ def message_class(name: str) -> Any:
 
 
 class Serializers(unittest.TestCase):
-    cluster: Cluster
+    cluster: Endpoints
 
     @classmethod
     def setUpClass(cls) -> None:

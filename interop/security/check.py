@@ -1,18 +1,13 @@
-#!/usr/bin/env python3
 """One secured server.properties, Apache Kafka and Vltava: other people's clients are let in, refused and denied alike.
-
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/check.py
 
 Both brokers get the same file but for ports and data directory: listeners for SASL_PLAINTEXT, SSL and SASL_SSL, key stores that Java's
 keytool and OpenSSL made, SCRAM and PLAIN users, an identity provider (`provider.py`), access control lists. A script runs against each; what every
-step ended with must be the same. Apache Kafka is left out with --vltava-alone.
+step ended with must be the same.
 """
 
 import os
 import re
 import subprocess
-import sys
-import tempfile
 import time
 from pathlib import Path
 
@@ -20,10 +15,11 @@ import confluent_kafka
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer, KafkaProducer
 
-import provider
-from authority import Authority, openssl
-from login_kafka_python import Given
-from node import ALLOWED, HERE, LIBS, OAUTH, OAUTH_LOGIN, SCRAM_LOGIN, call, passwords_at, serving, tokens_at
+from harness.java import client_java
+from security import provider
+from security.authority import Authority, openssl
+from security.login_kafka_python import Given
+from security.node import ALLOWED, OAUTH, OAUTH_LOGIN, SCRAM_LOGIN, call, passwords_at, tokens_at
 
 WAIT = 15
 LISTENERS = {"SASL_PLAINTEXT": "SASL_PLAINTEXT", "SSL": "SSL", "SASL_SSL": "SASL_SSL", "SIGNED": "SASL_PLAINTEXT", "UNSIGNED": "SASL_PLAINTEXT"}
@@ -109,9 +105,7 @@ class Script:
         config.write_text("".join(f"{key}={value}\n" for key, value in {**settings, **limits}.items()))
         server = f"127.0.0.1:{self.ports[listener]}"
         allowed = settings.get("sasl.oauthbearer.token.endpoint.url", "")
-        java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
-                f"-D{ALLOWED}={allowed}", "-cp"]
-        command = [*java, f"{LIBS}/*", main, "--bootstrap-server", server, "--command-config", str(config), *words]
+        command = [*client_java(f"-D{ALLOWED}={allowed}"), main, "--bootstrap-server", server, "--command-config", str(config), *words]
         done = subprocess.run(command, capture_output=True, text=True, timeout=90)
         known = ["UnsupportedByAuthentication", "DelegationTokenNotFound", "DelegationTokenOwnerMismatch", "Unsupported", "ClusterAuthorizationException", "TopicAuthorizationException", "SaslAuthenticationException"]
         seen = next((one for one in known if one in done.stdout + done.stderr), f"exit code {done.returncode}")
@@ -300,30 +294,3 @@ MUST = {
     "librdkafka OAUTHBEARER, expired": "_AUTHENTICATION",
     "kafka-python OAUTHBEARER": "ok",
 }
-
-
-def main():
-    alone = "--vltava-alone" in sys.argv
-    results = {}
-    with tempfile.TemporaryDirectory(prefix="security-") as folder:
-        certificates(folder)
-        identities = provider.Provider(folder)
-        for kind in ["vltava"] if alone else ["kafka", "vltava"]:
-            with serving(kind, folder, LISTENERS, settings(folder)) as ports:
-                script = Script(folder, ports, identities)
-                play(script)
-                play_tokens(script)
-                results[kind] = script.told
-    failed = 0
-    for name, ours in results["vltava"].items():
-        theirs = results.get("kafka", {}).get(name, ours)
-        if ours == theirs and ours == MUST.get(name, ours):
-            print(f"same      {name}: {ours}")
-        else:
-            failed += 1
-            print(f"DIFFERENT {name}: Apache Kafka {theirs}, Vltava {ours}")
-    sys.exit(1 if failed else 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -6,7 +6,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaConnectionError, KafkaError, KafkaTimeoutError, SaslAuthenticationFailedError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from login import PATIENCE, Refused, play
+from security.login import PATIENCE, Refused, play
 
 # How long it tries to connect where it is to be refused: it never gives up before.
 REFUSAL_MS = 3000

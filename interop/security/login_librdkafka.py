@@ -4,7 +4,7 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from login import PATIENCE, Refused, play
+from security.login import PATIENCE, Refused, play
 
 
 def settings(login):

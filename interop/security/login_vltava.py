@@ -6,7 +6,7 @@ import tempfile
 import threading
 from subprocess import DEVNULL, PIPE, Popen
 
-from login import PATIENCE, Refused, play
+from security.login import PATIENCE, Refused, play
 
 REFUSALS = {"authentication with": "authentication", "the TLS handshake with": "tls"}
 

@@ -1,10 +1,7 @@
-#!/usr/bin/env python3
 """Everybody's clients log in to one secured node: who is right gets in, who is wrong hears it, and who is at work is not disturbed.
 
-    VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/.cache/python/bin/python interop/security/logins.py [CLIENT…]
-
 `CASES` is what each client's program plays from first to last, all programs at the same time. A login is `ok` where a record was written and read;
-`authentication` and `tls` mean that the client's own error says so. With AGAINST=kafka the node is Apache Kafka's.
+`authentication` and `tls` mean that the client's own error says so.
 """
 
 import json
@@ -12,16 +9,18 @@ import os
 import ssl
 import subprocess
 import sys
-import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
-from authority import Authority
-from node import ALLOWED, HERE, LIBS, OAUTH, OAUTH_LOGIN, PLAIN_LOGIN, SCRAM_LOGIN, VLTAVA, call, passwords_at, serving, tokens_at
-from provider import Provider
+from harness.environment import CACHE, INTEROP, VLTAVA
+from harness.java import client_java
+from harness.server import log_tail
+from harness.waiting import becomes_true
+from security.authority import Authority
+from security.node import ALLOWED, OAUTH, OAUTH_LOGIN, PLAIN_LOGIN, SCRAM_LOGIN, passwords_at, tokens_at
 
 WAIT = 30
 # How many seconds all programs together may take.
@@ -119,23 +118,21 @@ def replace_certificate(admin, folder, port):
     resource = ConfigResource(ConfigResource.Type.BROKER, "1", incremental_configs=[entry])
     admin.incremental_alter_configs([resource])[resource].result(WAIT)
     new = Path(folder, "renewed.pem").read_text()
-    wait_for(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == new, WAIT)
+    becomes_true(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == new, WAIT)
 
 
 # ---- the clients ------------------------------------------------------------------------------------------------------------
 
 
-def programs(folder, url):
+def programs(url):
     """For each client its program, where it runs, and how it wants its logins."""
-    java = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE.parent / 'tools/log4j2.xml'}",
-            f"-D{ALLOWED}={url}", "-cp", f"{LIBS}/*"]
     return {
-        "kafka-clients": ([*java, "Login.java"], HERE, as_words),
-        "librdkafka": ([sys.executable, "login_librdkafka.py"], HERE, as_json),
-        "franz-go": ([Path(folder, "franz-go")], HERE, as_json),
-        "kafka-python": ([sys.executable, "login_kafka_python.py"], HERE, as_json),
-        "kafkajs": (["node", "login.js"], HERE.parent / "javascript", as_json),
-        "vltava": ([sys.executable, "login_vltava.py"], HERE, as_json),
+        "kafka-clients": ([*client_java(f"-D{ALLOWED}={url}"), "security/Login.java"], INTEROP, as_words),
+        "librdkafka": ([sys.executable, "-m", "security.login_librdkafka"], INTEROP, as_json),
+        "franz-go": ([CACHE / "go/login"], INTEROP, as_json),
+        "kafka-python": ([sys.executable, "-m", "security.login_kafka_python"], INTEROP, as_json),
+        "kafkajs": (["node", "login.js"], INTEROP / "javascript", as_json),
+        "vltava": ([sys.executable, "-m", "security.login_vltava"], INTEROP, as_json),
     }
 
 
@@ -214,31 +211,19 @@ class Player:
     def has_ended(self):
         return self.process.poll() is not None
 
-    def report(self):
-        """Prints what came of each case, and returns how many are not as expected."""
-        told, wrong = self.told(), 0
+    def report(self, checks):
+        told = self.told()
         for case in CASES:
             came = told.get(case.name, "nothing")
-            if came == case.expected:
-                print(f"right {self.client}: {case.name}: {came}")
-            else:
-                wrong += 1
-                print(f"WRONG {self.client}: {case.name}: {came}, and not {case.expected}")
-        if wrong:
-            print(self.log.read_text(errors="replace")[-3000:])
-        return wrong
+            checks.verify(f"{self.client}: {case.name}", came == case.expected, f"{came}, not {case.expected}")
+        if any(told.get(case.name) != case.expected for case in CASES):
+            print(log_tail(self.log, 30))
 
 
 # ---- the play ---------------------------------------------------------------------------------------------------------------
 
 
-def wait_for(is_so, seconds):
-    deadline = time.monotonic() + seconds
-    while not is_so() and time.monotonic() < deadline:
-        time.sleep(0.1)
-
-
-def play(folder, ports, chosen, identities):
+def play(folder, ports, chosen, identities, checks):
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{ports['INSIDE']}"})
     for made in admin.create_topics([NewTopic(client, 1, 1) for client in chosen]).values():
         made.result(WAIT)
@@ -247,33 +232,15 @@ def play(folder, ports, chosen, identities):
     try:
         for client, program in chosen.items():
             players.append(Player(client, program, folder, shared))
-        wait_for(lambda: all(player.has_ended() or CASES[0].name in player.told() for player in players), LIMIT / 2)
+        becomes_true(lambda: all(player.has_ended() or CASES[0].name in player.told() for player in players), LIMIT / 2)
         replace_certificate(admin, folder, ports["RENEWED"])
         # Sessions must end while the clients are at work.
         time.sleep(2.5 * SESSION)
         Path(folder, ENOUGH).touch()
-        wait_for(lambda: all(player.has_ended() for player in players), deadline - time.monotonic())
+        becomes_true(lambda: all(player.has_ended() for player in players), deadline - time.monotonic())
     finally:
         for player in players:
             player.process.kill()
             player.process.wait()
-    return sum(player.report() for player in players)
-
-
-def main():
-    kind = os.environ.get("AGAINST", "vltava")
-    with tempfile.TemporaryDirectory(prefix="logins-") as folder:
-        identities = Provider(folder)
-        everybody = programs(folder, identities.url)
-        chosen = {client: everybody[client] for client in sys.argv[1:] or everybody}
-        if "franz-go" in chosen:
-            call("go", "build", "-mod=readonly", "-o", Path(folder, "franz-go"), "./login", cwd=HERE.parent / "go")
-        certificates(folder)
-        credentials = [f"{mechanism}=[name=alice,password=alice-secret]" for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"]]
-        with serving(kind, folder, LISTENERS, node_settings(folder), credentials) as ports:
-            wrong = play(folder, ports, chosen, identities)
-    sys.exit(1 if wrong else 0)
-
-
-if __name__ == "__main__":
-    main()
+    for player in players:
+        player.report(checks)

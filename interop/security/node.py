@@ -1,22 +1,15 @@
 """A secured node, Apache Kafka's or Vltava's, and the settings that what plays on it has in common."""
 
 import contextlib
-import os
-import socket
 import subprocess
-import sys
-import time
-from pathlib import Path
 
-from provider import AUDIENCE, ISSUER
+from harness.cluster import Cluster
+from harness.expectations import CheckError
+from harness.java import kafka_java
+from harness.node import Node, combined_settings
+from harness.ports import reserve_port
+from security.provider import AUDIENCE, ISSUER
 
-HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "tools"))
-from ports import reserve_ports  # noqa: E402
-
-LIBS = Path(os.environ["KAFKA_LIBS"]).resolve()
-VLTAVA = Path(os.environ["VLTAVA"]).resolve()
-CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"
 SCRAM_LOGIN = "org.apache.kafka.common.security.scram.ScramLoginModule"
 PLAIN_LOGIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 OAUTH = "org.apache.kafka.common.security.oauthbearer"
@@ -28,7 +21,7 @@ ALLOWED = "org.apache.kafka.sasl.oauthbearer.allowed.urls"
 def call(*command, **options):
     done = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=90, **options)
     if done.returncode != 0:
-        sys.exit(f"{command}: {done.stdout}{done.stderr}")
+        raise CheckError(f"{command}: {done.stdout}{done.stderr}")
     return done.stdout
 
 
@@ -52,57 +45,22 @@ listener.name.{listener}.oauthbearer.sasl.oauthbearer.expected.audience={AUDIENC
 """
 
 
-def properties(data, listeners, ports, settings):
-    protocols = {**listeners, "INSIDE": "PLAINTEXT", "CONTROLLER": "PLAINTEXT"}
-    return f"""\
-process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{ports["CONTROLLER"]}
-controller.listener.names=CONTROLLER
-listeners={",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items())}
-listener.security.protocol.map={",".join(f"{name}:{protocol}" for name, protocol in protocols.items())}
-inter.broker.listener.name=INSIDE
-log.dirs={data}
-auto.create.topics.enable=false
-group.initial.rebalance.delay.ms=0
-offsets.topic.num.partitions=1
-offsets.topic.replication.factor=1
-transaction.state.log.num.partitions=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-broker.session.timeout.ms=90000
-vltava.metrics.listener=
-{settings}"""
-
-
 @contextlib.contextmanager
 def serving(kind, folder, listeners, settings, credentials=()):
-    """A node with these listeners, which are names and their protocols, and INSIDE, where nobody is asked who he is. Gives their ports."""
-    names = [*listeners, "INSIDE", "CONTROLLER"]
-    ports = dict(zip(names, reserve_ports(len(names))))
-    file = Path(folder, f"{kind}.properties")
-    file.write_text(properties(Path(folder, kind), listeners, ports, settings))
-    java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1",
-            f"-Dlog4j2.configurationFile={HERE.parent / 'kafka/log4j2.xml'}", f"-D{ALLOWED}=file://{folder}/keys.json",
-            "-cp", f"{LIBS}/*"]
-    if kind == "kafka":
-        format, serve = [*java, "kafka.tools.StorageTool", "format"], [*java, "kafka.Kafka", file]
-    else:
-        format, serve = [VLTAVA, "format"], [VLTAVA, "serve", file]
-    users = [word for text in ["SCRAM-SHA-512=[name=admin,password=admin-secret]", *credentials] for word in ["-S", text]]
-    call(*format, "-t", CLUSTER, "-c", file, *users, cwd=folder)
-    with open(Path(folder, f"{kind}.log"), "wb") as log:
-        process = subprocess.Popen([str(word) for word in serve], cwd=folder, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-    try:
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline and process.poll() is None:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", ports[names[0]]), 1):
-                break
-            time.sleep(0.1)
+    """Runs a node with these listeners, which map names to protocols, and the unauthenticated INSIDE. Yields their ports."""
+    node = Node(kind.name.lower(), folder, kind=kind)
+    node.jvm = kafka_java("-Xmx512m", f"-D{ALLOWED}=file://{folder}/keys.json")
+    protocols = {**listeners, "INSIDE": "PLAINTEXT", "CONTROLLER": "PLAINTEXT"}
+    ports = {name: reserve_port() for name in listeners} | {"INSIDE": node.port, "CONTROLLER": int(node.controller.split(":")[1])}
+    node.configure(combined_settings([node]), {
+        "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items()),
+        "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name, protocol in protocols.items()),
+        "inter.broker.listener.name": "INSIDE",
+        "auto.create.topics.enable": "false",
+        "offsets.topic.num.partitions": 1,
+        "transaction.state.log.num.partitions": 1,
+    }, settings)
+    node.format(*(word for text in ["SCRAM-SHA-512=[name=admin,password=admin-secret]", *credentials] for word in ["-S", text]))
+    with Cluster(node.name, folder, [node]):
         yield ports
-        if process.poll() is not None:
-            sys.exit(f"{kind} ended:\n{Path(folder, f'{kind}.log').read_text()[-3000:]}")
-    finally:
-        # Its files are of no more use, and a JVM without memory does not listen to anything milder.
-        process.kill()
-        process.wait()
+        node.running()

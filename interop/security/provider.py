@@ -10,7 +10,7 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from authority import openssl
+from security.authority import openssl
 
 ISSUER = "https://identity.test"
 AUDIENCE = "kafka"

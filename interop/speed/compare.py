@@ -15,17 +15,15 @@ import secrets
 import subprocess
 import sys
 import tempfile
-from pathlib import Path
 from statistics import median
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
-VLTAVA = Path(os.environ["VLTAVA"]).resolve()
+from harness.environment import CACHE, ROOT, VLTAVA
+
 BOOTSTRAP = os.environ["BOOTSTRAP"]
 
 THEIRS, OURS = "librdkafka", "vltava-client"
 PROGRAMS = {
-    THEIRS: HERE.parent / ".cache/rust/release/throughput",
+    THEIRS: CACHE / "rust/release/throughput",
     OURS: ROOT / "target/dist/examples/throughput",
 }
 ROUNDS = 5

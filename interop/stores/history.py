@@ -1,13 +1,14 @@
 """A partition with committed and aborted transactions in many segments, and what a consumer must read from it."""
 
-import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Sequence
 
-import protocol
-from clients import Writer, expect_records
-from members import vltava
-from nodes import TIMEOUT_SECONDS, Node, eventually, expect
+from harness import protocol
+from harness.expectations import expect_equal
+from harness.node import Node
+from harness.waiting import TIMEOUT_SECONDS, eventually
+from mixed.clients import Writer, expect_records
+from mixed.members import vltava
 
 SETTINGS = """\
 log.initial.task.delay.ms=0
@@ -19,18 +20,8 @@ rlmm.config.remote.log.metadata.topic.min.isr=1
 TOPIC_SETTINGS = ["internal.segment.bytes=16384", "local.retention.bytes=1", "file.delete.delay.ms=0"]
 
 
-@contextlib.contextmanager
-def step(what: str) -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:
-        print(f"WRONG {what}: {error}", flush=True)
-        raise
-    print(f"right {what}", flush=True)
-
-
 class History:
-    def __init__(self, brokers: list[Node], topic: str, kind: str) -> None:
+    def __init__(self, brokers: Sequence[Node], topic: str, kind: str) -> None:
         self.brokers, self.topic = brokers, topic
         self.values: list[str] = []
         # The time, the log end offset and the number of committed values before each write.
@@ -67,5 +58,5 @@ class History:
     def verify(self) -> None:
         _, start, skipped = self.marks[0]
         expect_records(self.brokers, self.topic, 0, self.values[skipped:])
-        expect("the log start offset", self.offset("earliest"), start)
-        expect("the offsets by time", [self.offset(it[0]) for it in self.marks], [it[1] for it in self.marks])
+        expect_equal("the log start offset", self.offset("earliest"), start)
+        expect_equal("the offsets by time", [self.offset(it[0]) for it in self.marks], [it[1] for it in self.marks])

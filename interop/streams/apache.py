@@ -6,14 +6,14 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from compare import Java
-from servers import VLTAVA
-from topics import expect
-
-from brokers import KAFKA_LIBS, SHORT_SESSIONS, Cluster, cluster
-from kills import IS_LONG, Failures
-from programs import example, java
-from words import EXACTLY_ONCE, SHORT_TIMEOUTS, WordCount, final_results, results
+from harness.cluster import Cluster, cluster
+from harness.environment import IS_LONG, VLTAVA, Kind
+from harness.expectations import expect
+from harness.kafka_tools import KafkaTools
+from streams.brokers import SHORT_SESSIONS
+from streams.kills import Failures
+from streams.programs import example, java
+from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, WordCount, final_results, results
 
 CLASSES = {
     "kafka-streams-groups": "org.apache.kafka.tools.streams.StreamsGroupCommand",
@@ -64,7 +64,7 @@ def take_over(nodes: Cluster, protocol: str) -> str:
 
 
 def check_broker(folder: Path, report: Callable[[str], None]) -> None:
-    with cluster("kafka", folder, SHORT_SESSIONS, is_apache=True) as nodes:
+    with cluster("kafka", folder, SHORT_SESSIONS, kind=Kind.KAFKA) as nodes:
         count_with_failover(nodes, "streams", ["Streams", "streams"])
         report("a streams group on Apache Kafka counts exactly once while an instance is killed")
         if IS_LONG:
@@ -82,13 +82,10 @@ def check_takeover(folder: Path, report: Callable[[str], None]) -> None:
 
 def check_tools(folder: Path, report: Callable[[str], None]) -> None:
     with cluster("tools", folder, {}) as nodes, WordCount(nodes, "app", "word-count") as run:
-        jvm = Java(KAFKA_LIBS, folder)
-        run.stack.callback(jvm.end)
+        jvm = run.stack.enter_context(KafkaTools(folder))
 
         def apache_tool(nodes: Cluster, tool: str, *words: str) -> str:
-            code, output, errors = jvm.run(CLASSES[tool], "--bootstrap-server", nodes.bootstrap, *words)
-            expect(code == 0, f"Apache's {tool} {' '.join(words)} failed: {output}{errors}")
-            return str(output)
+            return jvm.output(CLASSES[tool], "--bootstrap-server", nodes.bootstrap, *words)
 
         def compare_while_unchanged(words: list[str]) -> bool:
             """A group that has just become stable can still get its tasks, or report their offsets."""

@@ -8,14 +8,16 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from servers import TIMEOUT_SECONDS
-from topics import command, expect
+from harness.cluster import Cluster, cluster
+from harness.environment import IS_LONG
+from harness.expectations import expect
+from harness.node import Node
+from harness.topics import command
+from harness.waiting import TIMEOUT_SECONDS
+from streams.brokers import SHORT_SESSIONS
+from streams.programs import Instance, example
+from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, WORDS_PER_LINE, WordCount, final_results
 
-from brokers import SHORT_SESSIONS, Broker, Cluster, cluster
-from programs import Instance, example, pause, resume
-from words import EXACTLY_ONCE, SHORT_TIMEOUTS, WORDS_PER_LINE, WordCount, final_results
-
-IS_LONG = os.environ.get("LONG") == "true"
 RANDOM_FAILURES = 20
 TICK_SECONDS, LINES_PER_TICK, MAX_LAG_LINES = (0.05, 8, 300) if IS_LONG else (0.15, 4, 100)
 # A dead or paused broker loses its partitions after three seconds.
@@ -68,23 +70,23 @@ class Failures:
         instance.start()
 
     def pause_instance(self, instance: Instance) -> None:
-        pause(instance)
+        instance.pause()
         self.catch_up()
-        resume(instance)
+        instance.resume()
 
-    def kill_broker(self, broker: Broker) -> None:
+    def kill_broker(self, broker: Node) -> None:
         broker.kill()
         self.catch_up()
         broker.start()
         self.feed_until("the ISRs", self.run.cluster.is_in_sync)
 
-    def pause_broker(self, broker: Broker) -> None:
-        pause(broker)
+    def pause_broker(self, broker: Node) -> None:
+        broker.pause()
         self.catch_up()
-        resume(broker)
+        broker.resume()
         self.feed_until("the ISRs", self.run.cluster.is_in_sync)
 
-    def settle(self, members: int) -> Broker:
+    def settle(self, members: int) -> Node:
         """Waits until every thread is in the group and works. Returns the group's coordinator."""
         cluster = self.run.cluster
         found: list[str] = []
@@ -106,7 +108,7 @@ def disturb(run: WordCount, protocol: str, random_failures: int) -> int:
     second = run.start(example(), "second", settings | {"num.stream.threads": 2})
     chance = random.Random(os.environ.get("SEED", "1"))
     failures, brokers, choose = Failures(run), run.cluster.brokers, chance.choice
-    steps: list[Callable[[Broker], None]] = [
+    steps: list[Callable[[Node], None]] = [
         lambda _: failures.restart_instance(choose([first, second])),
         lambda _: failures.pause_instance(choose([first, second])),
         lambda _: failures.replace_instance(choose([first, second])),

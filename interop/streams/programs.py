@@ -3,18 +3,19 @@
 import functools
 import os
 import shutil
-import signal
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from servers import QUICK_JVM, TIMEOUT_SECONDS, CheckError, Server
+from harness.cluster import Cluster
+from harness.environment import CACHE, INTEROP, ROOT
+from harness.expectations import CheckError
+from harness.java import QUICK_JVM
+from harness.server import Server
+from harness.waiting import TIMEOUT_SECONDS
 
-from brokers import INTEROP, Cluster
-
-ROOT = INTEROP.parent
 SOURCE = ROOT / "crates/streams/streams/examples/interop"
-STREAMS_LIBS = INTEROP / ".cache/streams-4.3.1"
+STREAMS_LIBS = CACHE / "streams-4.3.1"
 MANIFEST = """\
 [package]
 name = "interop"
@@ -45,7 +46,7 @@ def package(folder: Path, source: str, profile: str) -> list[str]:
     # Cargo keeps these versions, and drops the packages that the program does not need.
     shutil.copy(ROOT / "Cargo.lock", folder)
     (folder / "Cargo.toml").write_text(MANIFEST.format(source=source))
-    target = INTEROP / ".cache/streams-target"
+    target = CACHE / "streams-target"
     subprocess.run(["cargo", "build", "--quiet", "--profile", profile, "--target-dir", target], cwd=folder, check=True)
     return [shutil.copy(target / ("debug" if profile == "dev" else profile) / "interop", str(folder))]
 
@@ -95,13 +96,3 @@ class Instance(Server):
     def metric(self, name: str) -> int:
         """A counter of the Rust program, which prints its metrics when it stops."""
         return int(self.log.read_text().rpartition(f"\nvltava_streams_{name}_total ")[2].split()[0])
-
-
-def pause(server: Server) -> None:
-    assert server.process
-    server.process.send_signal(signal.SIGSTOP)
-
-
-def resume(server: Server) -> None:
-    assert server.process
-    server.process.send_signal(signal.SIGCONT)

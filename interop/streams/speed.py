@@ -19,11 +19,13 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from servers import wait_for
-from topics import consumer, expect, position
-
-from brokers import INTEROP, PARTITIONS, Cluster, cluster
-from programs import ROOT, Instance, arguments, java, package, pause, resume
+from harness.cluster import Cluster, cluster
+from harness.environment import CACHE, ROOT
+from harness.expectations import expect
+from harness.topics import consumer, position
+from harness.waiting import wait_for
+from streams.brokers import PARTITIONS, create_topics, group_consumer, group_lag
+from streams.programs import Instance, arguments, java, package
 
 SCALE = float(os.environ.get("STREAMS_SPEED_SCALE") or 1)
 RUN_TIMEOUT_SECONDS = 600
@@ -86,10 +88,10 @@ class Run:
         self.bench, self.nodes, self.topology, self.name = bench, bench.nodes, topology, f"run{bench.runs}"
         self.workload = {"workload.keys": keys, "workload.row.bytes": row_bytes, "workload.start.ms": START_MS}
         self.inputs = 0
-        self.nodes.create_topics(self.name, "input", "rows", "output")
+        create_topics(self.nodes, self.name, "input", "rows", "output")
         own = JAVA_SETTINGS if program is bench.java else {}
         self.instance = Instance(self.nodes, program, topology, self.name, Path(program[0]).name, {**own, **settings})
-        self.offsets = self.nodes.consumer(self.name)
+        self.offsets = group_consumer(self.nodes, self.name)
 
     def __enter__(self) -> Self:
         return self
@@ -119,7 +121,7 @@ class Run:
 
         def is_committed(topic: str) -> bool:
             self.instance.check()
-            return self.nodes.lag(self.offsets, topic) == 0
+            return group_lag(self.offsets, topic) == 0
 
         repartitioned = [f"{self.name}-counts-repartition"] if self.topology == "word-count" else []
         for topic in [f"{self.name}.rows", f"{self.name}.input", *repartitioned]:
@@ -166,10 +168,10 @@ def throughput(bench: Bench, program: list[str], row: Throughput) -> tuple[float
         run.feed(row.inputs // 2)
         run.instance.start()
         run.wait_for_commit()
-        pause(run.instance)
+        run.instance.pause()
         run.feed(row.inputs)
         before = run.cpu_seconds()
-        resume(run.instance)
+        run.instance.resume()
         run.wait_for_commit()
         seconds, megabytes = run.cpu_seconds() - before, run.peak_megabytes()
         run.verify()
@@ -264,7 +266,7 @@ def print_growth(bench: Bench) -> None:
 def release_build() -> list[str]:
     if built := os.environ.get("STREAMS_PROGRAM"):
         return [built]
-    return package(INTEROP / ".cache/streams-package", f'path = "{ROOT / "crates/streams/streams"}"', "release")
+    return package(CACHE / "streams-package", f'path = "{ROOT / "crates/streams/streams"}"', "release")
 
 
 def main() -> None:

@@ -8,11 +8,13 @@ from contextlib import ExitStack
 from typing import Any, Self
 
 import confluent_kafka
-from servers import TIMEOUT_SECONDS, wait_for
-from topics import Reader, command, expect
 
-from brokers import PARTITIONS, Cluster
-from programs import Instance
+from harness.cluster import Cluster
+from harness.expectations import expect
+from harness.topics import Reader, command
+from harness.waiting import TIMEOUT_SECONDS, wait_for
+from streams.brokers import PARTITIONS, create_topics, topic_reader
+from streams.programs import Instance
 
 WORDS = [letter * length for letter in "abcdefghijklmnopqrstuvwxyz" for length in range(1, 9)]
 WORDS_PER_LINE = 5
@@ -33,10 +35,10 @@ class WordCount:
         self.random = random.Random(name)
         self.instances: list[Instance] = []
         self.send_errors: list[Any] = []
-        cluster.create_topics(name, "input", "output", "sums")
+        create_topics(cluster, name, "input", "output", "sums")
         self.producer = confluent_kafka.Producer(cluster.client_settings | {"enable.idempotence": True})
         self.stack = ExitStack()
-        self.output = self.stack.enter_context(cluster.reader(f"{name}.output"))
+        self.output = self.stack.enter_context(topic_reader(cluster, f"{name}.output"))
 
     def __enter__(self) -> Self:
         return self
@@ -107,7 +109,7 @@ def final_results(run: WordCount) -> tuple[Results, dict[bytes, int]]:
     expected: Counter[bytes] = Counter()
     for word, count in counts.items():
         expected[b"%d" % len(word)] += count * (count + 1) // 2
-    with run.cluster.reader(f"{run.name}.sums") as reader:
+    with topic_reader(run.cluster, f"{run.name}.sums") as reader:
 
         def sums() -> dict[bytes, int]:
             # A key ends with the start of its window.

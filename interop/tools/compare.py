@@ -1,7 +1,4 @@
-#!/usr/bin/env python3
 """Runs Apache Kafka's own tools and Vltava's with the same arguments against the same broker, and compares what they print.
-
-    BOOTSTRAP=127.0.0.1:9092 VLTAVA=target/release/vltava KAFKA_LIBS=interop/.cache/kafka-4.4.0/libs interop/tools/compare.py
 
 Standard output must be the same line for line, and so must be the exit code. What is about the moment or about chance is
 replaced on both sides. Where a tool changes something, each side gets a topic or a group of its own, with names of one length.
@@ -13,16 +10,19 @@ import re
 import secrets
 import shutil
 import subprocess
-import sys
-import tempfile
 import time
 from difflib import unified_diff
 from pathlib import Path
 
-from by_hand import write_by_hand
-from ports import reserve_ports
+from harness.checks import Checks
+from harness.cluster import Cluster
+from harness.environment import VLTAVA
+from harness.kafka_tools import KafkaTools
+from harness.node import Node, voters
+from harness.ports import reserve_address, reserve_ports
+from harness.waiting import becomes_true
+from tools.by_hand import write_by_hand
 
-HERE = Path(__file__).resolve().parent
 LIMIT = 60
 # What an error means is said in words of our own where the broker gives none.
 WORDS = [r"(?<=Exception): .*"]
@@ -54,30 +54,11 @@ CLASSES = {
     "kafka-producer-perf-test": "org.apache.kafka.tools.ProducerPerformance",
     "kafka-consumer-perf-test": "org.apache.kafka.tools.ConsumerPerformance",
     "kafka-transactions": "org.apache.kafka.tools.TransactionsCommand",
+    "kafka-client-metrics": "org.apache.kafka.tools.ClientMetricsCommand",
+    "kafka-share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+    "kafka-console-share-consumer": "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
+    "kafka-share-consumer-perf-test": "org.apache.kafka.tools.ShareConsumerPerformance",
 }
-
-
-class Java:
-    """Apache Kafka's tools, in one virtual machine."""
-
-    def __init__(self, libs, folder):
-        classpath = f"{libs}/*"
-        command = ["java", "-Xmx256m", f"@{HERE.parent}/kafka/quick.args", f"-Dlog4j2.configurationFile={HERE / 'log4j2.xml'}", "-cp",
-                   classpath, str(HERE / "Tools.java")]
-        self.process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-
-    def run(self, *words):
-        self.process.stdin.write("\x1f".join(words).replace("\n", "\x1e").encode() + b"\n")
-        self.process.stdin.flush()
-        head = self.process.stdout.readline().split()
-        if len(head) != 3:
-            sys.exit("the virtual machine ended")
-        code, out, err = map(int, head)
-        return code, self.process.stdout.read(out).decode(), self.process.stdout.read(err).decode()
-
-    def end(self):
-        self.process.stdin.close()
-        self.process.wait()
 
 
 def in_order(pattern, line):
@@ -86,19 +67,25 @@ def in_order(pattern, line):
 
 
 class Comparison:
-    def __init__(self):
-        self.servers = os.environ["BOOTSTRAP"]
-        self.binary = str(Path(os.environ["VLTAVA"]).resolve())
-        self.folder = tempfile.TemporaryDirectory(prefix="tools-")
-        self.java = Java(Path(os.environ["KAFKA_LIBS"]).resolve(), self.folder.name)
-        self.failed = 0
-        self.connected = True
+    """Each comparison is one of the `checks`. As a context manager, it ends its JVM on exit."""
+
+    def __init__(self, servers: str, folder: Path, checks: Checks) -> None:
+        self.servers = servers
+        self.folder = folder
+        self.checks = checks
+        self.java = KafkaTools(folder)
+
+    def __enter__(self) -> "Comparison":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.java.close()
 
     def write(self, name, text):
-        Path(self.folder.name, name).write_text(text)
+        Path(self.folder, name).write_text(text)
 
     def ours(self, tool, words, text=None):
-        done = subprocess.run([self.binary, tool, *words], cwd=self.folder.name, input=text, capture_output=True, text=True,
+        done = subprocess.run([VLTAVA, tool, *words], cwd=self.folder, input=text, capture_output=True, text=True,
                               timeout=LIMIT)
         return done.returncode, done.stdout, done.stderr
 
@@ -134,26 +121,17 @@ class Comparison:
         while live and before[0] != own[0] and time.monotonic() < deadline and (after := result("a", self.theirs))[0] != before[0]:
             before, own = after, result("b", self.ours)
         (theirs, their_code, their_err), (ours, our_code, our_err) = before, own
-        name = " ".join([tool, *words])
-        if theirs == ours and (not code or their_code == our_code):
-            print(f"same      {name}", flush=True)
-            return
-        self.failed += 1
-        print(f"DIFFERENT {name}: exit code {their_code} and {our_code}", flush=True)
-        for line in unified_diff(theirs, ours, "Apache Kafka", "Vltava", lineterm="", n=1):
-            print(f"    {line}")
-        for line in [*their_err.splitlines()[:3], "--", *our_err.splitlines()[:5]]:
-            print(f"    ! {line}")
+        report = [f"exit codes {their_code} and {our_code}", *unified_diff(theirs, ours, "Apache Kafka", "Vltava", lineterm="", n=1),
+                  *(f"! {line}" for line in [*their_err.splitlines()[:3], "--", *our_err.splitlines()[:5]])]
+        is_same = theirs == ours and (not code or their_code == our_code)
+        self.checks.verify(" ".join([tool, *words]), is_same, "\n    ".join(report))
 
     def holds(self, what, outcome):
         """Something that Kafka's tools do as shell scripts, which are no part of its packages."""
-        self.failed += not outcome
-        print(f"{'same     ' if outcome else 'DIFFERENT'} {what}", flush=True)
+        self.checks.verify(what, outcome)
 
     def prepare(self, *words):
-        code, out, err = self.java.run(words[0], self.servers, *words[1:])
-        if code != 0:
-            sys.exit(f"{words}: {out}{err}")
+        self.java.output(words[0], self.servers, *words[1:])
 
 
 def topics(it):
@@ -225,46 +203,27 @@ def quotas(it):
     it.same("kafka-configs", "--describe", "--entity-type", "users", "--entity-type", "ips")
 
 
-def until(holds):
-    """Does it hold in time?"""
-    deadline = time.monotonic() + LIMIT
-    while not holds():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
-
-
 @contextlib.contextmanager
 def secured(it):
     """A broker of its own that asks who may do what; whoever connects without a name may do everything."""
-    port, login, controller = reserve_ports(3)
-    it.write("secured.properties", f"""\
-process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
-controller.listener.names=CONTROLLER
-listeners=PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:{login},CONTROLLER://127.0.0.1:{controller}
+    node = Node("secured", it.folder)
+    login = reserve_address()
+    node.configure(voters([node]), f"""\
+listeners=PLAINTEXT://{node.address},SASL_PLAINTEXT://{login},CONTROLLER://{node.controller}
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
 sasl.enabled.mechanisms=SCRAM-SHA-256
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:ANONYMOUS
 delegation.token.secret.key=key-of-the-nodes
-log.dirs={it.folder.name}/secured
-vltava.metrics.listener=
 """)
-    file = str(Path(it.folder.name, "secured.properties"))
-    first = "SCRAM-SHA-256=[name=admin,password=secret]"
-    subprocess.run([it.binary, "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", file, "-S", first], check=True, capture_output=True)
-    process = subprocess.Popen([it.binary, "serve", file], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    usual, it.servers = it.servers, f"127.0.0.1:{port}"
-    try:
-        until(lambda: it.ours("kafka-cluster", ["cluster-id", "--bootstrap-server", it.servers])[0] == 0)
-        yield f"127.0.0.1:{login}"
-    finally:
-        it.servers = usual
-        process.terminate()
-        process.wait()
+    node.format("-S", "SCRAM-SHA-256=[name=admin,password=secret]")
+    usual = it.servers
+    with Cluster("secured", it.folder, [node]):
+        it.servers = node.address
+        try:
+            yield login
+        finally:
+            it.servers = usual
 
 
 def tokens(it, login):
@@ -425,7 +384,7 @@ def hanging(it):
     for side in "ab":
         topic = f"hanging-{side}-{RUN}"
         it.ours("kafka-topics", ["--bootstrap-server", it.servers, "--create", "--topic", topic, "--partitions", "2"])
-        it.holds("a transaction hangs", until(lambda name=topic: write_by_hand(it.servers, name, an_hour_ago_ms, transactional=True)[0] == 0))
+        it.holds("a transaction hangs", becomes_true(lambda name=topic: write_by_hand(it.servers, name, an_hour_ago_ms, transactional=True)[0] == 0))
     it.ours("kafka-configs", [*defaults, "--delete-config", verifies])
     partition = ["--topic", "hanging-{own}", "--partition", "0"]
     # The minutes that have passed, and when it was aborted.
@@ -514,7 +473,7 @@ node.id=7
 controller.quorum.bootstrap.servers=localhost:9093
 controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093
-log.dirs={it.folder.name}/one-{side}-{RUN},{it.folder.name}/two-{side}-{RUN}
+log.dirs={it.folder}/one-{side}-{RUN},{it.folder}/two-{side}-{RUN}
 """)
     config = ["-c", "storage-{own}.properties"]
     # Directories stand in the order of a hash map, and have names of their own.
@@ -540,21 +499,21 @@ node.id={number}
 controller.quorum.voters={number}@127.0.0.1:{controller}
 controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:{controller}
-log.dirs={it.folder.name}/started
+log.dirs={it.folder}/started
 vltava.metrics.listener=
 """)
     it.ours("kafka-storage", ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "started.properties"])
-    file = str(Path(it.folder.name, "started.properties"))
+    file = str(Path(it.folder, "started.properties"))
     listeners = f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"
     # As it may be installed: under the tool's own name.
-    named = shutil.copy(it.binary, Path(it.folder.name, "kafka-server-start.sh"))
-    begun = subprocess.run([named, "-daemon", file, "--override", listeners], cwd=it.folder.name, timeout=LIMIT)
+    named = shutil.copy(VLTAVA, Path(it.folder, "kafka-server-start.sh"))
+    begun = subprocess.run([named, "-daemon", file, "--override", listeners], cwd=it.folder, timeout=LIMIT)
     asked = ["describe", "--bootstrap-server", f"127.0.0.1:{port}", "--timeout-ms", "1000"]
-    it.holds("kafka-server-start -daemon starts a node", begun.returncode == 0 and until(lambda: it.ours("cluster", asked)[0] == 0))
+    it.holds("kafka-server-start -daemon starts a node", begun.returncode == 0 and becomes_true(lambda: it.ours("cluster", asked)[0] == 0))
     stopped = it.ours("kafka-server-stop", ["--node-id", str(number)])
-    clean = Path(it.folder.name, "started", ".kafka_cleanshutdown")
-    it.holds("kafka-server-stop stops it", stopped[0] == 0 and until(clean.exists))
-    it.holds("kafka-server-stop finds none then", until(lambda: it.ours("kafka-server-stop", ["--node-id", str(number)])[0] == 1))
+    clean = Path(it.folder, "started", ".kafka_cleanshutdown")
+    it.holds("kafka-server-stop stops it", stopped[0] == 0 and becomes_true(clean.exists))
+    it.holds("kafka-server-stop finds none then", becomes_true(lambda: it.ours("kafka-server-stop", ["--node-id", str(number)])[0] == 1))
 
 
 def files(it):
@@ -571,7 +530,7 @@ def files(it):
         it.same("kafka-dump-log", "--files", str(path), "--offsets-decoder", servers=False, live=True)
     # A copy: Apache Kafka appends to this log twice a second, also between the two who read it.
     growing = sorted(Path(data).resolve().glob("__cluster_metadata-0/*.log"))[0]
-    metadata = Path(it.folder.name, growing.parent.name, growing.name)
+    metadata = Path(it.folder, growing.parent.name, growing.name)
     metadata.parent.mkdir()
     metadata.write_bytes(growing.read_bytes())
     it.same("kafka-dump-log", "--files", str(metadata), "--cluster-metadata-decoder", servers=False)
@@ -585,17 +544,5 @@ def files(it):
     it.same("kafka-dump-log", "--files", "notes.txt", servers=False)
 
 
-def main():
-    it = Comparison()
-    chosen = sys.argv[1:]
-    scenes = (topics, configs, quotas, rights, groups, records, cluster, hanging, moves, console, coordinators, performance, storage,
-              server, files)
-    for scene in scenes:
-        if not chosen or scene.__name__ in chosen or scene in (topics, groups):
-            scene(it)
-    it.java.end()
-    return 1 if it.failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+SCENES = {scene.__name__: scene for scene in (topics, configs, quotas, rights, groups, records, cluster, hanging, moves, console,
+                                              coordinators, performance, storage, server, files)}

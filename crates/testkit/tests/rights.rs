@@ -1,7 +1,7 @@
 //! Who may ask for what: one table of rights, every row of it played against a node.
 //!
 //! `RIGHTS=HOST:PORT` plays the table against a broker that runs already, and prints what each request was answered. The address must be that of a
-//! listener for SASL where `admin`, a super user, and `bob`, for whom there is no rule, log in by PLAIN; `interop/security/codes.py` plays it on
+//! listener for SASL where `admin`, a super user, and `bob`, for whom there is no rule, log in by PLAIN; `interop/security/test_codes.py` plays it on
 //! Apache Kafka in this way.
 #![allow(clippy::disallowed_methods, reason = "the environment names the broker")]
 

@@ -4,7 +4,7 @@
 //! says where it writes. All the while a bystander is served. After each row the node must take new connections and have no more memory than it is
 //! allowed to have, and in the end it must not have panicked. Where Apache Kafka answers otherwise, the row says that too;
 //! `HOSTILE=plain,sasl,controller` (three addresses) plays the table against a broker that runs already and belongs to Kafka, as
-//! `interop/security/codes.py` does.
+//! `interop/security/test_codes.py` does.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod administration;

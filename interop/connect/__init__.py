@@ -1,0 +1,1 @@
+"""Connect with PostgreSQL, MySQL and MariaDB, also beside Apache's worker."""

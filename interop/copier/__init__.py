@@ -1,0 +1,1 @@
+"""The Java client copies a topic exactly once."""

@@ -1,0 +1,1 @@
+"""One data directory for Apache Kafka and Vltava."""

@@ -1,0 +1,1 @@
+"""What the Python suites share: nodes, clusters, ports, waiting and expectations. `interop/README.md` has a map."""

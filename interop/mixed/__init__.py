@@ -1,0 +1,1 @@
+"""Clusters of Apache Kafka and Vltava nodes."""

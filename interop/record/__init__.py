@@ -1,0 +1,1 @@
+"""Records frames for the tests of the wire format."""

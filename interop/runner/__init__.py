@@ -1,0 +1,1 @@
+"""The implementation of `interop/run`. It needs only Python's standard library."""

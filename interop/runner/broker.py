@@ -1,0 +1,32 @@
+"""The common broker, which the client suites share."""
+
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from harness.cluster import Cluster, replicated_topics
+from harness.environment import Kind
+from harness.node import Node
+
+SMALL_INTERNAL_TOPICS = {
+    "offsets.topic.num.partitions": 5,
+    "transaction.state.log.num.partitions": 5,
+    "share.coordinator.state.topic.num.partitions": 5,
+    "share.coordinator.state.topic.replication.factor": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+}
+
+
+@contextmanager
+def common_broker(kind: Kind, binary: Path, nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:
+    """Runs nodes with empty data directories during a block. Raises `CheckError` if one exits by itself."""
+    with tempfile.TemporaryDirectory(prefix="interop-") as name:
+        brokers = [Node(f"broker-{number}", Path(name), number, kind) for number in range(1, nodes + 1)]
+        for broker in brokers:
+            broker.binary = binary
+        cluster = Cluster("common", Path(name), brokers)
+        cluster.format(replicated_topics(nodes), SMALL_INTERNAL_TOPICS, settings)
+        with cluster:
+            yield cluster
+            cluster.expect_running()

@@ -1,0 +1,1 @@
+"""Tiered and diskless topics on object stores."""

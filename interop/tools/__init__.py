@@ -1,0 +1,1 @@
+"""Apache Kafka's tools beside Vltava's."""
