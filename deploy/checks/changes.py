@@ -9,9 +9,10 @@ from typing import Any
 
 import earlier
 import stages
+from harness.expectations import expect
 from load import load, stored
 from node import FAMILY, get, kubectl, start_dns
-from programs import CHART, error_of, expect, http_get, run, wait_until
+from programs import CHART, error_of, http_get, run, wait_until
 from scenarios import PODS, SERVERS, helm, issue_certificate, put_secret, ready_pods
 
 UPGRADE = ["helm", "upgrade", "vltava", str(CHART), "--timeout=10m", "--reset-values", "--set=minReadySeconds=0"]

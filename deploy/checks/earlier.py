@@ -3,7 +3,8 @@
 import os
 from pathlib import Path
 
-from programs import ROOT, Failed, run, skip
+from harness.expectations import CheckError
+from programs import ROOT, run, skip
 
 COMMIT = "02cea58"
 
@@ -13,7 +14,7 @@ def export(folder: Path, *paths: str) -> Path:
     folder.mkdir()
     try:
         run("git", "-C", ROOT, "archive", "-o", folder / "source.tar", COMMIT, *paths)
-    except Failed:
+    except CheckError:
         skip(f"the Git history does not have the commit {COMMIT}")
     run("tar", "-xf", folder / "source.tar", "-C", folder)
     return folder

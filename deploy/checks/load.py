@@ -7,7 +7,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from programs import expect, run, vltava, wait_until
+from harness.expectations import expect
+from programs import run, vltava, wait_until
 
 
 def stored(topic: str, connection: list[str]) -> list[int]:

@@ -8,8 +8,9 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from harness.expectations import expect
 from images import PAUSE
-from programs import expect, http_get, run, wait_until
+from programs import http_get, run, wait_until
 
 IS_IPV6 = os.environ.get("VLTAVA_KUBERNETES_FAMILY") == "IPv6"
 FAMILY = socket.AF_INET6 if IS_IPV6 else socket.AF_INET

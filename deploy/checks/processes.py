@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from programs import Failed, expect, http_get, vltava, wait_until
+from harness.expectations import CheckError, expect
+from programs import http_get, vltava, wait_until
 from rendering import DOMAIN, mount, of_kind, render
 
 HOSTS = [f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}.{1 + ordinal}" for ordinal in range(3)]
@@ -24,7 +25,7 @@ def passes(ordinal: int, path: str = "/ready?in-sync") -> bool:
     return http_get(HOSTS[ordinal], 9644 + SHIFT, path) is not None
 
 
-class Cluster:
+class Pods:
     def __init__(self, work: Path) -> None:
         self.work, self.data = work, Path(tempfile.mkdtemp(dir=work))
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
@@ -61,14 +62,14 @@ class Cluster:
 
 
 @contextmanager
-def three_nodes(work: Path, binary: Path) -> Iterator[Cluster]:
-    cluster = Cluster(work)
+def three_nodes(work: Path, binary: Path) -> Iterator[Pods]:
+    cluster = Pods(work)
     try:
         for ordinal in range(len(HOSTS)):
             cluster.start(ordinal, binary)
         cluster.wait()
         yield cluster
-    except Failed:
+    except CheckError:
         for log in sorted(cluster.data.glob("*.log")):
             print(f"---- {log.name}", *log.read_text().splitlines()[-20:], sep="\n")
         raise

@@ -7,11 +7,14 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import NoReturn
+
+# `harness` is a link to interop/harness.
+from harness.expectations import CheckError, expect
+from harness.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "deploy/helm"
@@ -23,15 +26,6 @@ SKIPPED = 77
 os.environ["PATH"] = f"{os.environ['PATH']}:/usr/sbin:/sbin:{TOOLS}/helm/bin:{TOOLS}/node/bin"
 # The checks change their working directory.
 os.environ.update({it: str(Path(os.environ[it]).resolve()) for it in ("VLTAVA", "VLTAVA_OLD") if os.environ.get(it)})
-
-
-class Failed(Exception):
-    """A command or an expectation failed."""
-
-
-def expect(condition: object, message: object) -> None:
-    if not condition:
-        raise Failed(message)
 
 
 def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None, seconds: int = 900) -> str:
@@ -50,15 +44,7 @@ def error_of(*command: str | Path) -> str:
 
 def wait_until(what: str, condition: Callable[[], object], seconds: int = 300) -> None:
     """Polls a condition. A command that fails counts as not yet."""
-    deadline, last = time.monotonic() + seconds, ""
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except Failed as failure:
-            last = str(failure)
-        time.sleep(1)
-    raise Failed(f"timed out waiting until {what}\n{last}")
+    wait_for(what, condition, seconds, transient=(CheckError,), max_delay=1)
 
 
 def http_get(host: str, port: int, path: str) -> str | None:
@@ -86,7 +72,7 @@ def run_checks(checks: Sequence[Callable[[Path], None]]) -> int:
             try:
                 check(Path(folder))
                 print(f"{check.__name__}: passed", flush=True)
-            except Failed as failure:
+            except CheckError as failure:
                 failed = True
                 print(f"{check.__name__}: FAILED\n{failure}", flush=True)
     return int(failed)

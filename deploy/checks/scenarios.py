@@ -8,10 +8,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from harness.expectations import expect
 from images import IMAGE
 from load import load
 from node import ADDRESS, HOST, ZONE, apply, get, kubectl
-from programs import CHART, error_of, expect, run, vltava, wait_until
+from programs import CHART, error_of, run, vltava, wait_until
 
 SERVERS = ["--bootstrap-server", "vltava.default.svc.cluster.local:9092"]
 PODS = [f"vltava-broker-{ordinal}" for ordinal in range(3)]

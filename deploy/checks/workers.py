@@ -12,8 +12,9 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
+from harness.expectations import CheckError, expect
 from processes import HOSTS, SHIFT, servers
-from programs import CHART, Failed, expect, run, vltava, wait_until
+from programs import CHART, run, vltava, wait_until
 from rendering import Manifest, of_kind, password_in, render, write_certificate
 
 PORTS = {"connect": 8083 + SHIFT, "registry": 8081 + SHIFT}
@@ -85,6 +86,6 @@ def check(work: Path, values: str, admin: list[str]) -> None:
                     write = partial(responds, status, address, port, path, body, login="alice:secret")
                     wait_until(path, write, seconds=60)
                     expect(responds(401, address, port, path), f"{path} needs no login")
-    except Failed:
+    except CheckError:
         print(*(log.read_text()[-4000:] for log in work.glob("workers.log")))
         raise
