@@ -163,7 +163,7 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 type Layers = &'static [&'static [&'static str]];
 
 const REPLICAS: Layers = &[
-    &["checkpoint", "coordinator_key", "format_scram", "live_config", "memory", "metrics", "pace", "quotas"],
+    &["checkpoint", "coordinator_key", "format_scram", "live_config", "memory", "metrics", "mirror_state", "pace", "quotas"],
     &["cluster", "format", "partition"],
     &["peers", "directories", "fetch_sessions"],
     &["controller_link", "log_manager"],

@@ -32,12 +32,12 @@ const COORDINATORS: &str = "coordinator::crash_tests";
 fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
     match (package, target, tests) {
         ("storage", "lib", "log::crash_tests" | "log::tests::padding" | "log::tests::repairs")
-        | ("broker", "lib", COORDINATORS)
+        | ("coordinators", "lib", COORDINATORS)
         | ("testkit", "testkit", "power_cuts::") => Some("power cuts"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
         ("broker", "lib", _) if tests.starts_with("simulation::") => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
-        ("broker", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
+        ("coordinators", "lib", _) if tests.starts_with("coordinator::tests::deposed") => Some("a directed test"),
         // In the simulation, the comparison of logs also prevents this election.
         ("metadata", "metadata", "brokers::hint_delays") => Some("a directed test"),
         ("vltava", "cli", "histories::") => Some("histories"),
@@ -102,7 +102,7 @@ const CANARIES: &[Canary] = &[
     ("marker-lost", "broker", "lib", SIMULATION),
     ("acknowledged-before-sync", "broker", "lib", SIMULATION),
     ("commit-answered-before-its-record", "broker", "lib", SIMULATION),
-    ("commit-answered-before-its-record", "broker", "lib", COORDINATORS),
+    ("commit-answered-before-its-record", "coordinators", "lib", COORDINATORS),
     ("metadata-not-synced", "broker", "lib", SIMULATION),
     // A simulated cluster, in directed scenarios and under random faults.
     ("wait-ignores-term", "broker", "lib", "simulation::scenarios::deposed_leader"),
@@ -119,7 +119,7 @@ const CANARIES: &[Canary] = &[
     ("follower-skips-fsync", "broker", "lib", "simulation::scenarios::synced_records"),
     ("proposed-follower-not-awaited", "broker", "lib", "simulation::scenarios::high_watermark_waits"),
     ("follower-joins-isr-early", "broker", "lib", "simulation::scenarios::follower_joins"),
-    ("deposed-coordinator-uses-new-epoch", "broker", "lib", "coordinator::tests::deposed_coordinator"),
+    ("deposed-coordinator-uses-new-epoch", "coordinators", "lib", "coordinator::tests::deposed_coordinator"),
     ("old-image-published", "broker", "lib", CLUSTER),
     ("follower-skips-fsync", "broker", "lib", CLUSTER),
     // The node: power cuts in the test's process, and what clients see of a real one.

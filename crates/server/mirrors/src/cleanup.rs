@@ -5,6 +5,7 @@ use std::sync::Arc;
 use metadata::image::Configs;
 use metadata::image::mirror::{TopicState, key};
 use metadata::{ClusterImage, ConfigResource};
+use replicas::partition::Mirrored;
 use storage::LogOptions;
 use types::Str;
 use wire::mirror_update::Topic as TopicUpdate;
@@ -108,7 +109,7 @@ fn expire(mirrors: &Mirrors, name: &str) {
     let topics = mirrors.view(name).topics.into_values();
     let topics = topics.filter_map(|it| mirrors.parts.logs.partitions.topic_by_id(it.image.id));
     for partition in topics.flat_map(|it| it.partitions()) {
-        if let Err(error) = partition.expire_mirrored() {
+        if let Err(error) = super::writes::expire(&partition, mirrors.parts.logs.clock.now_ms()) {
             tracing::warn!(%partition, %error, "cannot apply the retention of a mirrored topic");
         }
     }
@@ -140,7 +141,7 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
         let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
         let copied = |name: &str| topic.stored.copied_config(name);
         if COMPACTION_KEYS.into_iter().all(|name| configs.get(name).map_or("", Str::as_str) == copied(name)) {
-            partition.set_compactable_end(end);
+            Mirrored::of(&partition).with(|state| state.set_compactable_end(end));
         }
     }
     Ok(())

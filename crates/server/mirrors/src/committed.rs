@@ -313,11 +313,11 @@ impl<'a> Logs<'a> {
         };
         // Lets a shutdown cancel a long scan.
         tasks::sleep(Duration::from_millis(1)).await;
-        let (slice, aborted) = loop {
+        let (data, aborted) = loop {
             let was_remote = partition.is_remote(from);
             let read = partition.read(&request).map_err(|error| retry(format!("cannot read the copy: {error:?}")))?;
-            match read.slice {
-                Some(slice) => break (slice, read.aborted.unwrap_or_default()),
+            match read.data {
+                Some(data) => break (data, read.aborted.unwrap_or_default()),
                 None if !was_remote && !partition.is_remote(from) && from < read.last_stable_offset => {
                     reader.next = read.last_stable_offset;
                     return Ok(());
@@ -326,6 +326,6 @@ impl<'a> Logs<'a> {
                 None => tasks::sleep(POLL_INTERVAL).await,
             }
         };
-        reader.add(&tasks::block_in_place(|| slice.read()).map_err(retry)?, aborted)
+        reader.add(&tasks::block_in_place(|| data.read()).map_err(retry)?, aborted)
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use metadata::Refusal;
 use metadata::image::mirror::{MirroredTopic, key};
 use replicas::directories::Directories;
-use replicas::partition::{Partition, SourceBatches, Topic};
+use replicas::partition::{Mirrored, Partition, Topic};
 use replication::Position;
 use tokio::time::Instant;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, TimestampMs, Uuid};
@@ -18,6 +18,7 @@ use wire::{Records, fetch_response, metadata_response};
 
 use super::gaps::{self, Gaps};
 use super::settings::MirrorSettings;
+use super::writes::{self, SourceBatches};
 use super::{Key, SharedProgress, source, tombstones};
 
 /// An idle partition is confirmed about once a second. Within this time it has no lag.
@@ -250,7 +251,7 @@ impl Cursor {
     pub(super) fn reset(&mut self) {
         let partition = &self.assigned.partition;
         (self.end, self.starts_at, self.confirmed) = (partition.log_end(), None, None);
-        self.unverified = tasks::block_in_place(|| partition.last_header());
+        self.unverified = tasks::block_in_place(|| Mirrored::of(partition).last_header());
         self.assigned.progress.lock().newest_ms = self.unverified.map_or(-1, |last| last.max_timestamp());
     }
 
@@ -420,7 +421,7 @@ impl Cursor {
         let Assigned { partition, epoch, .. } = &self.assigned;
         let directory =
             round.directories.at(partition.directory()).ok_or_else(|| Stop::Retry("the log is offline".into()))?;
-        let appended = partition.append_mirrored(*epoch, directory, batches);
+        let appended = writes::append(partition, *epoch, directory, batches);
         appended.map_err(|error| Stop::Retry(format!("cannot append the source's batches: {error}").into()))?;
         self.end = batches.to;
         self.starts_at.take_if(|_| !batches.records.is_empty());
@@ -432,7 +433,7 @@ impl Cursor {
         let Some((log_start, source_end)) = self.confirmed else { return };
         self.assigned.progress.lock().observe(source_end, self.end, round.sent_ms);
         let partition = &self.assigned.partition;
-        partition.set_source_start(log_start);
+        Mirrored::of(partition).with(|state| state.set_source_start(log_start));
         if round.settings.follows_log_start && log_start.min(partition.high_watermark()) > partition.log_start() {
             let (from, to) = (self.end, self.end);
             // The next round tries again.

@@ -1,7 +1,7 @@
 //! Mirrors: read-only copies of another cluster's topics, with the same offsets.
 //!
 //! ```text
-//!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ partition/mirror.rs
+//!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ writes
 //!                    gaps ─▶ compare ─▶ committed
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
 //!  any broker:       admin ─▶ describe, promote, failback
@@ -30,6 +30,7 @@ mod local;
 mod local_groups;
 mod offsets;
 mod promote;
+mod rewind;
 mod settings;
 mod source;
 mod source_groups;
@@ -38,6 +39,7 @@ mod sync;
 mod tombstones;
 mod topics;
 mod view;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,6 +64,7 @@ pub use cleanup::defer_retention;
 use copy::Progress;
 pub use local_groups::{GroupReader, LocalGroups};
 pub use offsets::epoch_to_commit;
+pub use rewind::rewind;
 use settings::MirrorSettings;
 use source::Source;
 use view::View;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metadata::Refusal;
 use metadata::image::mirror::TopicState;
 use observe::Page;
-use replicas::partition::{AppendError, Partition, Unacknowledged};
+use replicas::partition::{AppendError, Mirrored, Partition, Unacknowledged};
 use types::{ErrorCode, NO_OFFSET, Offset, Str};
 use wire::mirror_report::Replica;
 use wire::{MirrorReport, MirrorTask};
@@ -104,7 +104,7 @@ impl Mirrors {
             replica.lag_ms = progress.lag_ms(replica.log_end_offset, self.now_ms());
             replica.idle_ms = (tasks::now() - progress.moved_at).as_millis() as i64;
         }
-        if partition.awaits_rewind() {
+        if super::rewind::awaits_rewind(partition) {
             replica.error = NOT_REWOUND.into();
         }
         replica
@@ -124,7 +124,9 @@ impl Mirrors {
         led.retain(|partition| partition.is_leader());
         let (seals, now_ms) = (task.kind == SEAL, self.now_ms());
         let write = move || {
-            led.into_iter().map(|it| (if seals { it.seal_mirrored() } else { whole_log(&it, now_ms) }, it)).collect()
+            led.into_iter()
+                .map(|it| (if seals { Mirrored::of(&it).seal() } else { whole_log(&it, now_ms) }, it))
+                .collect()
         };
         let written: Vec<(Written, Arc<Partition>)> =
             self.parts.background.blocking(write).await.map_err(|_| unavailable("a broker is stopping"))?;
@@ -150,7 +152,7 @@ impl Mirrors {
     fn checkpoint_log_starts(&self, replicas: &[Arc<Partition>]) -> Result<()> {
         let logs = &self.parts.logs;
         if replicas.iter().any(|it| it.log_start() > 0) {
-            logs.partitions.activity().uploads.log_start_moved.notify_one();
+            logs.partitions.store().uploads.log_start_moved.notify_one();
             for (directory, all) in logs.directories.grouped(&logs.partitions.all()) {
                 // The replicas in a failed directory are offline, and must not stop the others.
                 if let Err(error) = tasks::block_in_place(|| directory.write_log_starts(&all))

@@ -19,6 +19,7 @@ pub mod live_config;
 pub mod log_manager;
 pub mod memory;
 pub mod metrics;
+pub mod mirror_state;
 pub mod moves;
 pub mod pace;
 pub mod partition;

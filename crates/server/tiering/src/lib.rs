@@ -10,6 +10,7 @@
 mod catalog;
 mod chain;
 mod chunks;
+pub mod diskless;
 mod events;
 mod manifest;
 mod owner;

@@ -164,7 +164,7 @@ fn durability(settings: &Settings) -> Durability {
 
 fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
-    let partitions = Arc::new(Partitions::with_lease(node.detector.lease.clone()));
+    let partitions = Arc::new(Partitions::default());
     let commit_timeout = tasks::millis(settings.get_int("offsets.commit.timeout.ms"));
     let topics = Arc::new(ClusterTopics::new());
     let of_groups = group_options(settings, &LiveConfig::default(), &ClusterImage::new());
@@ -309,6 +309,8 @@ fn publisher(node: &Node, peers: Peers, isr_changes: UnboundedSender<Arc<Partiti
             sync_turns: SyncTurns::new(node.directories.iter().count()),
             isr_changes,
             activity: broker.partitions.activity().clone(),
+            lease: node.detector.lease.clone(),
+            store: broker.partitions.store().clone(),
         }),
         partitions: broker.partitions.clone(),
         directories: node.directories.clone(),

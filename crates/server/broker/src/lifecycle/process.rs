@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replicas::moves;
+use replicas::partition::Diskless;
 use replicas::peers::Role;
 use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
@@ -162,7 +163,7 @@ async fn hand_over(node: &Node, broker: &Broker) {
     broker.handing_over.set(true);
     let deadline = tasks::now() + CATCH_UP_TIMEOUT;
     for partition in &led {
-        let deadline = if partition.is_diskless() { deadline + UPLOAD_TIMEOUT } else { deadline };
+        let deadline = if Diskless::of(partition).is_on() { deadline + UPLOAD_TIMEOUT } else { deadline };
         partition.wait_until(deadline, || (partition.high_watermark() >= partition.log_end()).then_some(())).await;
     }
     let release = async {

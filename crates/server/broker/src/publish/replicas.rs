@@ -19,7 +19,7 @@ use replicas::directories::{Directories, Place, is_electable};
 use replicas::fetchers::Fetchers;
 use replicas::live_config::LiveConfig;
 use replicas::moves;
-use replicas::partition::{Partition, PartitionContext, Partitions};
+use replicas::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
 use replicas::quotas::Throttles;
 use replication::LeaderView;
 use storage::LogMemory;
@@ -126,7 +126,7 @@ impl ReplicaPublisher {
         let changed = changes.configs.iter().filter(|it| it.kind == metadata::image::mirror::RESOURCE_TYPE);
         for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
             let state = image.mirrored_topic(topic.name());
-            topic.partitions().iter().for_each(|partition| partition.set_mirrored(state.clone()));
+            topic.partitions().iter().for_each(|partition| Mirrored::of(partition).set_topic(state.clone()));
         }
     }
 
@@ -226,9 +226,9 @@ impl ReplicaPublisher {
         match self.directories.open(&name, topic_id, place, config.options.clone()) {
             Ok((log, directory)) => {
                 let partition = Partition::new(topic_id, log, directory, config.rules.clone(), self.context.clone());
-                partition.set_tier_rules(config.tier);
+                Tiered::of(&partition).set_rules(config.tier);
                 config.apply_throttles(&partition);
-                partition.set_mirrored(config.mirrored.clone());
+                Mirrored::of(&partition).set_topic(config.mirrored.clone());
                 if is_retry {
                     tracing::info!(%partition, "fetching an offline replica again from its leader");
                     partition.await_first_fetch();
@@ -250,7 +250,7 @@ impl ReplicaPublisher {
     fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage, image: &ClusterImage) {
         self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
-        self.directories.at(partition.directory()).into_iter().for_each(|it| partition.rewind_mirrored(it));
+        self.directories.at(partition.directory()).into_iter().for_each(|it| mirrors::rewind(partition, it));
         if is_electable(registration, self.node) {
             self.directories.replaced.remove(partition.log().partition());
         }
@@ -286,8 +286,8 @@ impl ReplicaPublisher {
 
     fn set_diskless(&self, partition: &Arc<Partition>, config: &TopicConfig) {
         let mode = config.tier.remote.diskless.then_some(config.tier.remote.direct);
-        if partition.direct_mode() != mode {
-            partition.set_diskless(mode, tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
+        if Diskless::of(partition).mode() != mode {
+            Diskless::configure(partition, mode, tasks::millis(self.settings.get_long("vltava.diskless.backlog.ms")));
             self.fetchers.update_diskless(partition);
         }
     }
@@ -345,7 +345,7 @@ impl ReplicaPublisher {
                 partition.set_rules(config.rules.clone());
                 partition.log().update_options(config.options.clone());
                 self.set_diskless(&partition, &config);
-                partition.set_tier_rules(config.tier);
+                Tiered::of(&partition).set_rules(config.tier);
                 config.apply_throttles(&partition);
             }
             self.context.activity.flush_rules.raise();

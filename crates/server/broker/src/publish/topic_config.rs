@@ -8,7 +8,7 @@ use config::{Settings, TimestampType, TopicOptions};
 use metadata::{ClusterImage, ConfigResource};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
 use replicas::live_config::{LiveConfig, set_for};
-use replicas::partition::{Partition, TierRules, TopicRules};
+use replicas::partition::{Mirrored, Partition, TierRules, TopicRules};
 use storage::{LogMemory, LogOptions};
 use types::NodeId;
 
@@ -88,7 +88,7 @@ impl TopicConfig {
     /// Marks a replica as throttled or not, and as open to unclean elections or not. Sets a mirror's retention.
     pub(super) fn apply_throttles(&self, partition: &Partition) {
         partition.set_allows_unclean_election(self.allows_unclean_election);
-        partition.set_copied_retention(self.copied_retention.clone());
+        Mirrored::of(partition).set_retention(self.copied_retention.clone());
         let number = partition.number();
         partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }

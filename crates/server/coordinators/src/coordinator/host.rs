@@ -264,7 +264,7 @@ impl<L: Hosted> Host<L> {
     /// Like [`Host::ask`], with terms for the log.
     pub(super) fn ask_with(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         // Also those who wait for the state wait for the disk, if the one who has it does.
-        self.partition.with_patience(|| self.ask_now(command, terms))
+        self.partition.block_if_slow(|| self.ask_now(command, terms))
     }
 
     fn ask_now(self: &Arc<Host<L>>, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
@@ -312,7 +312,7 @@ impl<L: Hosted> Host<L> {
 
     /// Lets time pass; says when it wants to be called again.
     pub(super) fn expire(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
-        self.partition.with_patience(|| self.expire_now(now))
+        self.partition.block_if_slow(|| self.expire_now(now))
     }
 
     fn expire_now(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {

@@ -94,6 +94,8 @@ pub(super) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: 
         sync_turns: SyncTurns::new(1),
         isr_changes,
         activity: Arc::default(),
+        lease: Arc::default(),
+        store: Arc::default(),
     };
     Arc::new(Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context)))
 }

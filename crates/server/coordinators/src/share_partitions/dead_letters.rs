@@ -184,16 +184,16 @@ impl Originals<'_> {
                 // A new leader's high watermark can lag.
                 return Err(DeadLetterError::Read(ErrorCode::OffsetNotAvailable));
             }
-            if read.slice.is_none() && self.partition.is_remote(offset) {
+            if read.data.is_none() && self.partition.is_remote(offset) {
                 return Err(DeadLetterError::Downloading);
             }
-            let Some(slice) = read.slice else {
+            let Some(data) = read.data else {
                 return scan::check_empty(self.partition, offset..offset + 1)
                     .map(|()| None)
                     .map_err(DeadLetterError::Read);
             };
-            scan::check_first(self.partition, &slice, offset..read.high_watermark).map_err(DeadLetterError::Read)?;
-            let bytes = slice.read().map_err(|_| DeadLetterError::Read(ErrorCode::KafkaStorageError))?;
+            scan::check_first(self.partition, &data, offset..read.high_watermark).map_err(DeadLetterError::Read)?;
+            let bytes = data.read().map_err(|_| DeadLetterError::Read(ErrorCode::KafkaStorageError))?;
             BatchView::parse_stored(&bytes)?.check_crc()?;
             let records = Records::with_limit(&bytes, DecompressionLimit::for_stored(bytes.len()))?;
             self.batch = Some((records.header().next_offset(), records.limit_headers(MAX_HEADERS).peekable()));

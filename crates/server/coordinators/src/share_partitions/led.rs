@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use machine::{Now, Share};
 use parking_lot::{Mutex, MutexGuard};
-use replicas::partition::{Isolation, Partition, Waiters};
-use runtime::FileSlice;
+use replicas::partition::{Isolation, Partition, ReadData, Waiters};
 use shares::coordinator::ShareKey;
 use shares::partition::{AcknowledgeError, Acknowledgements, Acquire, Acquired, Owner, SharePartition};
 use tasks::Watched;
@@ -88,7 +87,7 @@ pub struct FetchLimits {
 
 /// Whole log batches, and the offsets in them that the member has acquired.
 pub struct Delivery {
-    pub slice: FileSlice,
+    pub data: ReadData,
     pub acquired: Vec<Acquired>,
 }
 
@@ -229,7 +228,7 @@ impl LedPartition {
         let read = |(from, isolation)| scan::read(&self.partition, from, min_bytes, true, isolation);
         match found.and_then(|found| found.map(read).transpose()) {
             Ok(None) => 0,
-            Ok(Some(read)) if !read.is_cut => read.slice.map_or(0, |slice| slice.length),
+            Ok(Some(read)) if !read.is_cut => read.data.map_or(0, |data| data.length()),
             _ => min_bytes,
         }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
-use replicas::partition::{Isolation, Partition, Read, ReadError, ReadRequest, is_remote};
+use replicas::partition::{Isolation, Partition, Read, ReadData, ReadError, ReadRequest};
 use runtime::FileSlice;
 use shares::partition::{Acquired, LogBatch, LogRead};
 use storage::{Gaps, Verified};
@@ -21,31 +21,29 @@ const CHUNK_BYTES: u32 = 16 * 1024;
 /// The size of a verified read. In a compacted log, one serves many batches.
 const VERIFIED_BYTES: usize = 64 * 1024;
 
-/// Batches of a slice.
+/// The batches of a read.
 pub(super) struct Scanned {
     pub(super) log: LogRead,
-    slice: FileSlice,
-    /// Where each batch begins in the slice, and where the last one ends.
+    data: ReadData,
+    /// Where each batch begins in the data, and where the last one ends.
     positions: Vec<u32>,
 }
 
 impl Scanned {
-    /// Cuts the slice to the batches from the first to the last acquired record.
+    /// Cuts the data to the batches from the first to the last acquired record.
     pub(super) fn delivery(&self, acquired: Vec<Acquired>) -> Option<Delivery> {
         let (first, end) = (acquired.first()?.first, acquired.last()?.end);
         let from = self.positions[self.log.batches.partition_point(|batch| batch.end <= first)];
         let to = self.positions[self.log.batches.partition_point(|batch| batch.first < end)];
-        Some(Delivery { slice: part(&self.slice, from, to - from), acquired })
+        Some(Delivery { data: self.data.part(from, to - from), acquired })
     }
 }
 
-fn part(slice: &FileSlice, from: u32, length: u32) -> FileSlice {
-    let length = length.min(slice.length - from);
-    let bytes = slice.bytes.as_ref().map(|bytes| bytes.slice(from as usize..(from + length) as usize));
-    FileSlice { file: slice.file.clone(), position: slice.position + u64::from(from), length, bytes }
-}
-
-fn copy(slice: &FileSlice) -> Result<Bytes, ErrorCode> {
+fn copy(data: ReadData) -> Result<Bytes, ErrorCode> {
+    let slice = match data {
+        ReadData::Local(slice) => slice,
+        ReadData::Remote(bytes) => return Ok(bytes),
+    };
     let copied = slice.read_if_cached().transpose().unwrap_or_else(|| tasks::block_in_place(|| slice.read()));
     copied.map_err(|error| {
         tracing::error!(%error, "cannot read a segment");
@@ -87,13 +85,15 @@ pub(super) fn batches(
     isolation: Isolation,
 ) -> Result<Option<Scanned>, ErrorCode> {
     let read = read(partition, from, limits.max_bytes, limits.at_least_one, isolation)?;
-    let Some(slice) = read.slice else { return Ok(None) };
-    let slice = if is_redelivery && !is_remote(&slice) { FileSlice { bytes: None, ..slice } } else { slice };
+    let Some(mut data) = read.data else { return Ok(None) };
+    if is_redelivery && let ReadData::Local(slice) = &mut data {
+        slice.bytes = None;
+    }
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
     let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
-    let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &slice) };
+    let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &data) };
     let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
-    while headers.position < slice.length && records < limits.max_records && batches.len() < MAX_BATCHES {
+    while headers.position < data.length() && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
             Ok(header) => header,
             Err(code) if batches.is_empty() => return Err(code),
@@ -114,7 +114,7 @@ pub(super) fn batches(
         batches.push(LogBatch { first, end: next, timestamp: header.max_timestamp(), is_skipped });
         positions.push(headers.position);
     }
-    Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, slice, positions }))
+    Ok(Some(Scanned { log: LogRead { from, readable_end, batches }, data, positions }))
 }
 
 /// Checks that the log has no batch in this range.
@@ -125,9 +125,9 @@ pub(super) fn check_empty(partition: &Partition, range: Range<Offset>) -> Result
     }
 }
 
-/// Checks that the slice begins with the log's first batch in this range, and that its offsets are intact.
-pub(super) fn check_first(partition: &Partition, slice: &FileSlice, range: Range<Offset>) -> Result<(), ErrorCode> {
-    Headers::new(partition, slice).read(range).map(drop)
+/// Checks that the data begins with the log's first batch in this range, and that its offsets are intact.
+pub(super) fn check_first(partition: &Partition, data: &ReadData, range: Range<Offset>) -> Result<(), ErrorCode> {
+    Headers::new(partition, data).read(range).map(drop)
 }
 
 fn has_no_records(header: &Header) -> bool {
@@ -136,7 +136,7 @@ fn has_no_records(header: &Header) -> bool {
 
 struct Headers<'s> {
     partition: &'s Partition,
-    slice: &'s FileSlice,
+    data: &'s ReadData,
     position: u32,
     /// The bytes from `position` on that are read already.
     buffered: Bytes,
@@ -148,10 +148,10 @@ struct Headers<'s> {
 }
 
 impl<'s> Headers<'s> {
-    fn new(partition: &'s Partition, slice: &'s FileSlice) -> Headers<'s> {
+    fn new(partition: &'s Partition, data: &'s ReadData) -> Headers<'s> {
         Headers {
             partition,
-            slice,
+            data,
             position: 0,
             buffered: Bytes::new(),
             last_size: u32::MAX,
@@ -163,7 +163,7 @@ impl<'s> Headers<'s> {
     fn fill(&mut self, needed: u32) -> Result<(), ErrorCode> {
         if self.buffered.len() < needed as usize {
             let length = if self.last_size <= SMALL_BATCH_BYTES { CHUNK_BYTES.max(needed) } else { needed };
-            self.buffered = copy(&part(self.slice, self.position, length))?;
+            self.buffered = copy(self.data.part(self.position, length))?;
         }
         Ok(())
     }
@@ -173,12 +173,13 @@ impl<'s> Headers<'s> {
         self.fill(HEADER_LENGTH as u32)?;
         let header = Header::parse_stored(&self.buffered).map_err(|_| ErrorCode::CorruptMessage)?;
         let last = header.base_offset().checked_add(header.last_offset_delta().into());
-        let fits = header.size() <= (self.slice.length - self.position) as usize;
+        let fits = header.size() <= (self.data.length() - self.position) as usize;
         if !fits || header.last_offset_delta() < 0 || !last.is_some_and(|last| expected.contains(&last)) {
             return Err(ErrorCode::CorruptMessage);
         }
         // Consumers reject or release a corrupt batch, so the group would archive its records before the repair.
-        let may_be_from_disk = self.slice.bytes.is_none() && expected.start < self.partition.log().recovery_point();
+        let is_unbuffered = matches!(self.data, ReadData::Local(FileSlice { bytes: None, .. }));
+        let may_be_from_disk = is_unbuffered && expected.start < self.partition.log().recovery_point();
         if self.checks_all
             || may_be_from_disk
             || has_no_records(&header)
@@ -193,8 +194,9 @@ impl<'s> Headers<'s> {
         self.buffered = self.buffered.slice(header.size().min(self.buffered.len())..);
         // The CRC does not cover the base offset. It is intact if the batch adjoins its neighbors.
         let end = header.next_offset();
-        if !is_remote(self.slice)
-            && (header.base_offset() > expected.start || (end < expected.end && self.next_base_offset() != Some(end)))
+        if let ReadData::Local(slice) = self.data
+            && (header.base_offset() > expected.start
+                || (end < expected.end && self.next_base_offset(slice) != Some(end)))
         {
             self.verify(&header, expected)?;
         }
@@ -202,13 +204,14 @@ impl<'s> Headers<'s> {
     }
 
     /// The base offset of the segment's next batch, which may be outside the slice.
-    fn next_base_offset(&mut self) -> Option<Offset> {
-        let (position, length) = (self.slice.position + u64::from(self.position), HEADER_LENGTH as u32);
-        let bytes = if self.position < self.slice.length {
+    fn next_base_offset(&mut self, slice: &FileSlice) -> Option<Offset> {
+        let position = slice.position + u64::from(self.position);
+        let length = HEADER_LENGTH as u32;
+        let bytes = if self.position < slice.length {
             self.fill(length).ok()?;
             self.buffered.clone()
         } else {
-            FileSlice { file: self.slice.file.clone(), position, length, bytes: None }.read().ok()?
+            FileSlice { file: slice.file.clone(), position, length, bytes: None }.read().ok()?
         };
         Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
     }

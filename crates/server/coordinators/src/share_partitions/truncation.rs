@@ -79,7 +79,7 @@ fn common_by_epochs(epochs: &[EpochStart], known: LogEpoch) -> Option<Offset> {
 
 /// The base offset of the first batch that a read at this offset returns.
 fn first_batch_offset(partition: &Partition, offset: Offset) -> Option<Offset> {
-    let bytes = scan::read(partition, offset, 1, true, Isolation::Uncommitted).ok()?.slice?.read().ok()?;
+    let bytes = scan::read(partition, offset, 1, true, Isolation::Uncommitted).ok()?.data?.read().ok()?;
     Header::parse_stored(&bytes).ok().map(|header| header.base_offset())
 }
 

@@ -98,6 +98,12 @@ impl TopicState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirroredTopic(Arc<Configs>);
 
+impl<'a> FromIterator<(&'a str, &'a str)> for MirroredTopic {
+    fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(entries: I) -> MirroredTopic {
+        MirroredTopic(Arc::new(entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect()))
+    }
+}
+
 impl MirroredTopic {
     /// All keys and values.
     pub fn entries(&self) -> &Configs {

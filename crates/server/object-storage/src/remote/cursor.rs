@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
-use replicas::partition::Partition;
+use replicas::partition::{Partition, Tiered};
 use storage::AbortedList;
 use tiering::{Chain, PartitionId, Piece};
 use types::Offset;
@@ -59,7 +59,15 @@ impl<'c> Cursor<'c> {
         offsets: Range<Offset>,
         access: Access,
     ) -> Cursor<'c> {
-        Cursor { remote, partition: partition.remote_id(), chain, access, offsets, has_transactions: false, open: None }
+        Cursor {
+            remote,
+            partition: Tiered::of(partition).id(),
+            chain,
+            access,
+            offsets,
+            has_transactions: false,
+            open: None,
+        }
     }
 
     /// The next batches, up to `max_bytes` but at least one. It is empty at the end. Only the first batch waits for a
@@ -229,7 +237,7 @@ impl Remote {
         offsets: Range<Offset>,
         waits: bool,
     ) -> Result<AbortedList, RemoteError> {
-        let (id, start, mut list) = (partition.remote_id(), offsets.start, AbortedList::new(offsets.clone()));
+        let (id, start, mut list) = (Tiered::of(partition).id(), offsets.start, AbortedList::new(offsets.clone()));
         let (covered, local_start) = (chain.covered_from(start), partition.local_start());
         let (end, has_gap) = (covered.min(local_start.max(offsets.end)), covered < local_start);
         for piece in chain.within(start..end) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metadata::ClusterImage;
 use observe::Seldom;
-use replicas::partition::{Isolation, ReadError, ReadRequest, Waiter};
+use replicas::partition::{Isolation, ReadError, ReadRequest, Tiered, Waiter};
 use types::{ErrorCode, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
 use wire::{FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request, list_offsets_response};
 
@@ -95,7 +95,7 @@ impl Remote {
         }
         let (batches, high_watermark) = result?;
         for key in self.catalog.apply(number, &batches, high_watermark).map_err(|error| error.code())? {
-            self.replica(key).inspect(|partition| partition.tier().changed.notify_one());
+            self.replica(key).inspect(|partition| Tiered::of(partition).state().changed.notify_one());
         }
         if let Some((content, directory)) = self.catalog.take_snapshot(number).zip(self.snapshot_directory()) {
             // After a failure, the next start only reads more records.
@@ -128,7 +128,7 @@ impl Remote {
                 ReadError::Refused(code) => code,
                 ReadError::Diverging { .. } => ErrorCode::OffsetOutOfRange,
             })?;
-            let batches = read.slice.map(|slice| tasks::block_in_place(|| slice.read())).transpose();
+            let batches = read.data.map(|data| tasks::block_in_place(|| data.read())).transpose();
             Ok((batches.map_err(|_| ErrorCode::KafkaStorageError)?.unwrap_or_default(), read.high_watermark))
         };
         numbers.iter().map(|&number| (number, read(number))).collect()

@@ -12,8 +12,7 @@ use batch::{Batches, HEADER_LENGTH};
 use bytes::Bytes;
 use observe::Seldom;
 use parking_lot::Mutex;
-use replicas::partition::{Found, Isolation, Partition, REMOTE_POSITION, ReadRequest, RemoteRead, RemoteReads};
-use runtime::{Disk, File, FileSlice, Open};
+use replicas::partition::{Found, Isolation, Partition, ReadRequest, RemoteRead, RemoteReads, Tiered};
 use tasks::BoxFuture;
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -54,17 +53,12 @@ pub(super) struct Fetches {
     ends: Mutex<VecDeque<(PartitionKey, Offset)>>,
     /// One for each read that holds memory.
     permits: Semaphore,
-    /// The file of remote slices, which is empty.
-    placeholder: Option<File>,
 }
 
 impl Fetches {
     pub(super) fn new(bytes: usize) -> Fetches {
-        let disk = Disk::memory();
-        let placeholder =
-            disk.create_dir_all("/remote".as_ref()).and_then(|()| disk.open("/remote/empty".as_ref(), Open::Create));
         let permits = Semaphore::new((bytes / MAX_KEPT_BYTES).max(2));
-        Fetches { pending: Mutex::default(), ends: Mutex::default(), permits, placeholder: placeholder.ok() }
+        Fetches { pending: Mutex::default(), ends: Mutex::default(), permits }
     }
 
     pub(super) fn pending(&self) -> usize {
@@ -88,12 +82,8 @@ impl RemoteReads for Remote {
         if is_full || request.offset >= partition.readable_end(request.isolation) {
             return Ok(RemoteRead::Pending);
         }
-        let key = (
-            partition.remote_key(),
-            partition.leader_epoch(),
-            request.offset,
-            request.isolation == Isolation::Committed,
-        );
+        let key =
+            (partition.key(), partition.leader_epoch(), request.offset, request.isolation == Isolation::Committed);
         let kept = match self.fetches.pending.lock().get(&key) {
             Some(None) => return Ok(RemoteRead::Pending),
             kept => kept.and_then(Option::as_ref).map(|kept| kept.0.clone()),
@@ -174,7 +164,7 @@ impl Remote {
         request: &ReadRequest,
         waits: bool,
     ) -> Result<Batched, RemoteError> {
-        let (key, start) = (partition.remote_key(), request.offset);
+        let (key, start) = (partition.key(), request.offset);
         let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let (chain, reads_ahead) = (self.chain(partition)?, self.fetches.ends.lock().contains(&(key, start)));
         let covered = chain.covered_from(start);
@@ -183,7 +173,7 @@ impl Remote {
             && let Some(last) = chain.within(start..covered).last()
         {
             // A transaction whose marker may be in the gap must not fail the records before it.
-            let stable_end = self.layout(&partition.remote_id(), last, waits).await?.stable_end;
+            let stable_end = self.layout(&Tiered::of(partition).id(), last, waits).await?.stable_end;
             end = if stable_end > start { end.min(stable_end) } else { end };
         }
         let mut cursor = Cursor::new(self, partition, &chain, start..end, Access { waits, reads_ahead });
@@ -227,8 +217,6 @@ impl Remote {
         if batches.is_empty() {
             return Ok(RemoteRead::Pending);
         }
-        let (file, length) =
-            (self.fetches.placeholder.clone().ok_or(ErrorCode::KafkaStorageError)?, batches.len() as u32);
-        Ok(RemoteRead::Records(FileSlice { file, position: REMOTE_POSITION, length, bytes: Some(batches) }, aborted))
+        Ok(RemoteRead::Records(batches, aborted))
     }
 }

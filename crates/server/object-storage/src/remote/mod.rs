@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 
 use config::StoreConfig;
 use replicas::log_manager::LogManager;
-use replicas::partition::{Partition, RemoteReads};
+use replicas::partition::{Partition, RemoteReads, Tiered};
 use replicas::quotas::Throttles;
 use replicas::topic_client::TopicClient;
 use storage::StorageError;
@@ -154,13 +154,13 @@ impl Remote {
             cluster_id,
         });
         let weak = Arc::downgrade(&remote);
-        remote.logs.partitions.activity().remote.get_or_init(|| weak as Weak<dyn RemoteReads>);
+        remote.logs.partitions.store().reads.get_or_init(|| weak as Weak<dyn RemoteReads>);
         remote
     }
 
     /// The remote segments that belong to a replica's log.
     pub fn chain(&self, partition: &Partition) -> Result<Arc<Chain>, RemoteError> {
-        let (log, key, mut cached) = (partition.log(), partition.remote_key(), partition.tier().chain.lock());
+        let (log, key, mut cached) = (partition.log(), partition.key(), Tiered::of(partition).state().chain.lock());
         let version = self.catalog.with(key, |it| it.version)?.unwrap_or(0);
         // The epochs are read after the offsets, so they cover them.
         let (truncations, offsets) = (log.truncation_count(), partition.log_start()..partition.log_end());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use batch::{BatchError, BatchView, Batches, DecompressionLimit, walk_records};
 use replicas::live_config::LiveConfig;
-use replicas::partition::{Found, Partition, RemoteReads};
+use replicas::partition::{Found, Partition, RemoteReads, Tiered};
 use storage::StorageError;
 use tiering::{Chain, Piece};
 use types::{ErrorCode, Offset, TimestampMs};
@@ -102,7 +102,8 @@ impl Remote {
         mut query: Query,
     ) -> Result<Option<Found>, RemoteError> {
         let _permit = self.fetches.permit().await;
-        let near = self.layout(&partition.remote_id(), piece, true).await?.index.offset_before(query.min_timestamp);
+        let near =
+            self.layout(&Tiered::of(partition).id(), piece, true).await?.index.offset_before(query.min_timestamp);
         let (offsets, access) =
             (near.max(piece.start)..piece.end, Access { waits: true, reads_ahead: query.wants_newest });
         let (mut cursor, mut found) = (Cursor::new(self, partition, chain, offsets.clone(), access), None);

@@ -98,7 +98,7 @@ impl Remote {
     fn gauges(&self, partition: &Partition) -> Option<[u64; 6]> {
         let chain = self.chain(partition).ok()?;
         let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
-        let garbage = self.catalog.with(partition.remote_key(), |it| it.garbage(&chain)).ok()?.unwrap_or_default();
+        let garbage = self.catalog.with(partition.key(), |it| it.garbage(&chain)).ok()?.unwrap_or_default();
         let garbage_bytes = garbage.iter().map(|it| u64::from(it.0.size)).sum();
         Some([
             chain.pieces().len() as u64,

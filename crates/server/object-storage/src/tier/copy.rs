@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::partition::gaps;
+use replicas::partition::{Diskless, Tiered, gaps};
 use storage::{AbortedList, Gaps, LocalSegment, Tiering, Verified};
 use tiering::{Chain, Segment, State, epochs_within};
 use types::{Offset, Uuid};
@@ -18,7 +18,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
     pub(super) async fn copy(&mut self) -> Result<bool, RemoteError> {
-        let (log, rules) = (self.partition.log().clone(), *self.partition.tier().rules.lock());
+        let (log, rules) = (self.partition.log().clone(), *Tiered::of(self.partition).state().rules.lock());
         if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
             return Ok(false);
         }
@@ -52,14 +52,14 @@ impl Leader<'_> {
             Err(_) => self.failed_copy = Some(draft),
         }
         copied?;
-        self.partition.note_stored(self.epoch, self.remote.tiered_end(self.partition));
-        self.remote.logs.partitions.activity().uploads.stored.notify_one();
+        Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
+        self.remote.logs.partitions.store().uploads.stored.notify_one();
         Ok(true)
     }
 
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
     fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
-        let offset = self.partition.tier().unreadable.lock().take()?;
+        let offset = Tiered::of(self.partition).state().unreadable.lock().take()?;
         if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end()
         {
             return None;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use replicas::partition::Mirrored;
 use storage::Tiering;
 use tiering::{Chain, Event, PartitionCatalog};
 use types::{Offset, TimestampMs};
@@ -26,7 +27,9 @@ impl Leader<'_> {
                 let excess = u64::try_from(limits.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
                 chain.retained_from(oldest_ms, excess, local_start)
             };
-            let mirrored = self.partition.copied_retention().map_or(0, |(limits, end)| retained_from(&limits).min(end));
+            let mirrored = Mirrored::of(self.partition)
+                .copied_retention()
+                .map_or(0, |(limits, end)| retained_from(&limits).min(end));
             // Nothing is known about the records in a gap at the start until the store was searched for them.
             if chain.covered_from(chain.log().start) > chain.log().start || tasks::now() < self.next_gap_search {
                 self.move_start(retained_from(&options).max(mirrored)).await?;
@@ -43,7 +46,7 @@ impl Leader<'_> {
         if garbage.is_empty() {
             return Ok(false);
         }
-        self.partition.log_start_backed_up().await;
+        self.remote.logs.partitions.store().uploads.log_starts_backed_up().await;
         self.check()?;
         self.remote.delete_segments(&self.id, self.epoch, garbage).await.map(|()| true)
     }
@@ -55,7 +58,7 @@ impl Leader<'_> {
             self.check()?;
             self.remote.blocking(move || log.delete_records_before(offset)).await?;
             self.partition.announce_log_start();
-            self.remote.logs.partitions.activity().uploads.log_start_moved.notify_one();
+            self.remote.logs.partitions.store().uploads.log_start_moved.notify_one();
             tracing::info!(partition = %self.partition, log_start = offset, "moved the log start offset past deleted remote records");
         }
         Ok(())

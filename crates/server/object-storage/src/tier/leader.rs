@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use replicas::partition::Partition;
+use replicas::partition::{Partition, Tiered};
 use storage::{AbortedList, IndexBuilder, StartState, StorageError, Tiering};
 use tiering::{Author, Chain, ChunkChecksums, Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest};
 use tiering::{PartitionId, Segment, State};
@@ -61,7 +61,7 @@ pub(super) struct Upload<'u> {
 
 impl<'m> Leader<'m> {
     pub(super) fn new(manager: &'m Manager, partition: &'m Arc<Partition>, epoch: LeaderEpoch) -> Leader<'m> {
-        let (remote, id, now) = (&manager.remote, partition.remote_id(), tasks::now());
+        let (remote, id, now) = (&manager.remote, Tiered::of(partition).id(), tasks::now());
         Leader {
             manager,
             remote,
@@ -79,7 +79,7 @@ impl<'m> Leader<'m> {
     }
 
     pub(super) fn tiering(&self) -> Tiering {
-        self.partition.tier().rules.lock().tiering
+        Tiered::of(self.partition).state().rules.lock().tiering
     }
 
     /// Fails if the metadata or the catalog shows a later leader. What was read before a successful check is therefore

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use replicas::partition::{Partition, TierRules};
+use replicas::partition::{Partition, TierRules, Tiered};
 use storage::{Log, StorageError, Tiering};
 use tiering::Chain;
 use types::{Offset, TimestampMs, canary};
@@ -15,7 +15,8 @@ const MAX_SEGMENTS: usize = 4;
 
 /// Deletes the segments that are due. Returns true if there may be more.
 pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
-    let (rules, log, now_ms) = (*partition.tier().rules.lock(), partition.log().clone(), remote.logs.clock.now_ms());
+    let (rules, log, now_ms) =
+        (*Tiered::of(partition).state().rules.lock(), partition.log().clone(), remote.logs.clock.now_ms());
     if rules.tiering == Tiering::Off || log.size() == 0 {
         return Ok(false);
     }
@@ -36,9 +37,9 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     }
     remote.owner().await?;
     for piece in chain.within(start..end) {
-        let checked = remote.check_stored(&partition.remote_id(), &piece.segment).await;
+        let checked = remote.check_stored(&Tiered::of(partition).id(), &piece.segment).await;
         let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
-        *partition.tier().unreadable.lock() = is_unreadable.then_some(piece.start.max(start));
+        *Tiered::of(partition).state().unreadable.lock() = is_unreadable.then_some(piece.start.max(start));
         checked?;
     }
     let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
@@ -47,7 +48,7 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
         partition.log().record_end();
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
-        partition.tier().expired_end.store(partition.local_start(), Ordering::Relaxed);
+        Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
         directories.later(removal);
         Ok(true)
     };

@@ -22,7 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use observe::Seldom;
-use replicas::partition::{Partition, Waiter};
+use replicas::partition::{Partition, Tiered, Waiter};
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -75,8 +75,8 @@ impl Manager {
         loop {
             let (offset, mut before) = (logs.cluster.published_offset(), std::mem::take(&mut running));
             for partition in logs.partitions.all() {
-                let key = partition.remote_key();
-                if partition.has_tier() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
+                let key = partition.key();
+                if Tiered::of(&partition).has_state() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
                     let known = before.remove(&key).filter(|it| it.0.as_ptr() == Arc::as_ptr(&partition));
                     running.insert(key, known.unwrap_or_else(|| (Arc::downgrade(&partition), self.spawn(partition))));
                 }
@@ -86,7 +86,7 @@ impl Manager {
             tokio::select! {
                 biased;
                 () = logs.cluster.reached(offset + 1) => {}
-                () = logs.partitions.activity().tiered.notified() => {}
+                () = logs.partitions.store().tiered.notified() => {}
             }
         }
     }
@@ -131,7 +131,7 @@ impl Manager {
                     tokio::select! {
                         biased;
                         () = has_changed => {}
-                        () = partition.tier().changed.notified() => {}
+                        () = Tiered::of(partition).state().changed.notified() => {}
                         () = tasks::sleep(if has_more { Duration::from_millis(1) } else { self.interval }) => {}
                     }
                 }
@@ -159,17 +159,17 @@ impl Manager {
         if partition.log().is_tiered() {
             let _permit = self.creator.acquire().await;
             self.remote.create_catalog().await?;
-        } else if !matches!(self.remote.catalog.with(partition.remote_key(), |_| ()), Ok(Some(()))) {
+        } else if !matches!(self.remote.catalog.with(partition.key(), |_| ()), Ok(Some(()))) {
             return Ok(false);
         }
-        self.remote.catalog.loaded(partition.remote_key()).await?;
+        self.remote.catalog.loaded(partition.key()).await?;
         let epoch = partition.as_leader(|it| it.epoch());
         if leader.as_ref().map(|it| it.epoch) != epoch {
             // The image that elects this broker may also change the topic's settings, which the publisher applies later.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
             // The last leader may have crashed before its receipt.
-            self.remote.logs.partitions.activity().uploads.stored.notify_one();
+            self.remote.logs.partitions.store().uploads.stored.notify_one();
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
         if let Some(leader) = leader {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replicas::partition::Partition;
+use replicas::partition::{Partition, Tiered};
 use storage::StartState;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 use wire::tags::{START_EPOCHS_TAG, START_OFFSET_TAG, START_PRODUCERS_TAG};
@@ -51,11 +51,11 @@ fn decode(tags: &UnknownTags) -> Option<StartState> {
 /// Gets a state whenever the fetcher needs one. The fetcher retries, and logs a lasting failure.
 pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
     loop {
-        partition.tier().moved.notified().await;
-        if partition.tier().start.lock().is_none() && !partition.is_leader() {
+        Tiered::of(partition).state().moved.notified().await;
+        if Tiered::of(partition).state().start.lock().is_none() && !partition.is_leader() {
             let start = Box::pin(fetch(remote, partition)).await;
             remote.stats.starts.count(&start);
-            *partition.tier().start.lock() = start.ok();
+            *Tiered::of(partition).state().start.lock() = start.ok();
         }
     }
 }
@@ -77,8 +77,8 @@ async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, O
         return Ok((epoch, earliest.offset, state));
     }
     let last = list(LATEST_TIERED, UnknownTags::default()).await?;
-    let segments = remote.catalog.segments(partition.remote_key()).unwrap_or_default();
+    let segments = remote.catalog.segments(partition.key()).unwrap_or_default();
     let segment = segments.iter().find(|it| (it.end - 1, it.last_epoch()) == (last.offset, Some(last.leader_epoch)));
-    let state = remote.start_state(&partition.remote_id(), segment.ok_or(ErrorCode::OffsetNotAvailable)?).await;
+    let state = remote.start_state(&Tiered::of(partition).id(), segment.ok_or(ErrorCode::OffsetNotAvailable)?).await;
     Ok((epoch, earliest.offset, state.map_err(|_| ErrorCode::KafkaStorageError)?))
 }

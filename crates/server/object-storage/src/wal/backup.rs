@@ -10,7 +10,7 @@ use std::time::Duration;
 use metadata::ClusterImage;
 use observe::Seldom;
 use replicas::checkpoint::Checkpoint;
-use replicas::partition::Partition;
+use replicas::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
 use tokio::sync::Mutex;
 use types::{CONSUMER_OFFSETS, LeaderEpoch, Offset, canary};
@@ -54,7 +54,7 @@ impl Wal {
                 continue;
             }
             // A partition becomes diskless before the image that says so is published.
-            if !self.logs.partitions.all().iter().any(|it| it.awaits_backup()) {
+            if !self.logs.partitions.all().iter().any(|it| Diskless::of(it).awaits_backup()) {
                 tasks::timeout(interval, self.uploads().needs_backup.notified()).await;
             }
             cluster.reached(offset + 1).await;
@@ -65,7 +65,7 @@ impl Wal {
         let mut uploaded = self.backed_up.image.lock().await;
         let (offset, image) = self.logs.cluster.announced();
         let mut waiting = self.logs.partitions.all();
-        waiting.retain(|it| it.awaits_backup() && is_diskless(&image, it.remote_key()));
+        waiting.retain(|it| Diskless::of(it).awaits_backup() && is_diskless(&image, it.key()));
         let is_due = self.has_backup() && first_active_broker(&image) == Some(self.logs.node) && *uploaded != image;
         if waiting.is_empty() && !is_due {
             return Ok(());
@@ -82,7 +82,10 @@ impl Wal {
             self.note_backup(|it| it.metadata_offset = Some(offset));
         }
         *uploaded = image;
-        waiting.iter().for_each(|it| it.note_backed_up());
+        for diskless in waiting.iter().map(|it| Diskless::of(it)) {
+            diskless.update(|state, _| state.note_backed_up());
+            diskless.resume_uploads();
+        }
         Ok(objects::prune(&self.store, &directory).await?)
     }
 
@@ -137,7 +140,7 @@ impl Wal {
         let (leader_epoch, epoch_start) = partition.as_leader(|it| (it.epoch(), it.start()))?;
         let (log_start, tiered_end) = (partition.log_start(), self.remote.tiered_end(partition)?);
         partition.check_leader(leader_epoch).ok()?;
-        partition.note_tiered_end(tiered_end);
+        Diskless::of(partition).update(|state, _| state.note_tiered_end(tiered_end));
         Some(Mark { leader_epoch, epoch_start, log_start, tiered_end })
     }
 
@@ -150,7 +153,7 @@ impl Wal {
         }
         let (mut marks, image) = (uploaded.clone().unwrap_or_default(), self.logs.cluster.announced().1);
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
-            marks.extend(self.mark_of(partition).map(|mark| (partition.remote_key(), mark)));
+            marks.extend(self.mark_of(partition).map(|mark| (partition.key(), mark)));
         }
         marks.retain(|key, _| is_tiered(&image, *key));
         if uploaded.as_ref() != Some(&marks) {
@@ -167,7 +170,9 @@ impl Wal {
         let mut behind: Vec<_> = self.logs.partitions.all().into_iter().map(|it| (it.log_end(), it)).collect();
         let records = async {
             loop {
-                behind.retain(|(end, it)| it.upload_lag().is_some() && it.stored_end() < Some(*end));
+                behind.retain(|(end, it)| {
+                    Diskless::of(it).upload_lag().is_some() && Diskless::of(it).stored_end() < Some(*end)
+                });
                 if behind.is_empty() {
                     return;
                 }

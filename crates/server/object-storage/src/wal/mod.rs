@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use replicas::fetchers::Downloads;
 use replicas::live_config::{LiveConfig, is_enabled, set_for};
 use replicas::log_manager::LogManager;
-use replicas::partition::{AppendError, Partition, Uploads};
+use replicas::partition::{AppendError, Diskless, Partition, Uploads};
 use runtime::Disk;
 use store::{Store, StoreError};
 use tasks::Group;
@@ -176,7 +176,7 @@ impl Wal {
     }
 
     fn uploads(&self) -> &Uploads {
-        &self.logs.partitions.activity().uploads
+        &self.logs.partitions.store().uploads
     }
 
     fn interval(&self, key: &str) -> Duration {
@@ -213,9 +213,11 @@ impl Wal {
             ("vltava_rebuild_gaps_total", &self.counts.gaps),
         ];
         counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
-        let lag = partitions.iter().filter_map(|it| it.upload_lag()).max().unwrap_or_default();
+        let lag = partitions.iter().filter_map(|it| Diskless::of(it).upload_lag()).max().unwrap_or_default();
         page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
-        let incomplete = partitions.iter().filter(|it| it.is_diskless() && it.is_leader() && it.stored_end().is_none());
+        let incomplete = partitions
+            .iter()
+            .filter(|it| Diskless::of(it).is_on() && it.is_leader() && Diskless::of(it).stored_end().is_none());
         page.gauge("vltava_diskless_partitions_awaiting_tiering", &[], incomplete.count() as f64);
         page.gauge("vltava_rebuilding_partitions", &[], self.rebuilds.count() as f64);
     }

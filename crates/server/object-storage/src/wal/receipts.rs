@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use replicas::partition::Diskless;
 use store::{Store, StoreError};
 use tiering::wal::{Key, Receipt, StoredLog};
 use types::NodeId;
@@ -97,7 +98,7 @@ impl Wal {
         receipt.offsets.extend(backups.offsets);
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
             if let Some(epoch) = partition.as_leader(|it| it.epoch()) {
-                partition.note_stored(epoch, self.remote.tiered_end(partition));
+                Diskless::of(partition).note_stored(epoch, self.remote.tiered_end(partition));
             }
         }
         let (image, logs) = (self.logs.cluster.announced().1, &self.uploads().stored_logs);

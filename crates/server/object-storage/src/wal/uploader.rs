@@ -11,7 +11,8 @@ use batch::Batches;
 use bytes::Bytes;
 use config::DirectMode;
 use observe::Seldom;
-use replicas::partition::{Partition, Run};
+use replicas::partition::{Diskless, Partition, Precedence};
+use tiering::diskless::{NextUpload, Run};
 use tiering::wal::{Directory, ObjectId, Reference, Section, checksum};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -47,6 +48,15 @@ struct Part {
     records: Bytes,
     /// When it was read, if it ended the log then.
     read_at: Option<Duration>,
+}
+
+impl Part {
+    /// The section and all earlier ones are in the bucket, so the followers may have it.
+    fn release(&self) {
+        Diskless::of(&self.partition)
+            .update(|state, log| state.finish_upload(&self.run, &self.section, self.read_at, log));
+        self.partition.replicate(&Precedence::default());
+    }
 }
 
 pub(super) fn start(wal: &Arc<Wal>) {
@@ -87,9 +97,9 @@ impl Uploader {
                     return;
                 }
                 let releasing = uploader.wal.uploads().releasing.write();
-                parts.iter().for_each(|it| it.partition.finish_upload(&it.run, &it.section, it.read_at));
+                parts.iter().for_each(Part::release);
                 drop((releasing, slot, done.send(())));
-                parts.iter().for_each(|it| it.partition.note_stored(*it.run, None));
+                parts.iter().for_each(|it| Diskless::of(&it.partition).note_stored(*it.run, None));
                 uploader.wal.uploads().stored.notify_one();
             });
         }
@@ -125,7 +135,7 @@ impl Uploader {
                     tracing::error!(%partition, %error, left_out, "cannot read a log for its upload; move its leadership to another replica");
                 });
             }
-            partition.resume_uploads();
+            Diskless::of(&partition).resume_uploads();
             if left == 0 || parts.len() >= MAX_SECTIONS {
                 uploads.is_urgent.fetch_or(was_urgent, Ordering::SeqCst);
                 let waiting = if left == 0 { self.queued_bytes() } else { self.object_bytes };
@@ -156,7 +166,7 @@ impl Uploader {
                 break;
             }
             // A read returns whole batches, so it needs a higher limit to reach the size of an object.
-            bytes += partition.unread_bytes(2 * self.object_bytes as u32) as usize;
+            bytes += unread_bytes(&partition, 2 * self.object_bytes as u32) as usize;
         }
         bytes
     }
@@ -167,7 +177,11 @@ impl Uploader {
         left: &mut usize,
         parts: &mut Vec<Part>,
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let Some((run, mut first, awaits_tiering)) = partition.take_upload() else { return Ok(()) };
+        let diskless = Diskless::of(partition);
+        let Some(NextUpload { run, cursor: mut first, awaits_tiering }) = diskless.with(|state, _| state.take_upload())
+        else {
+            return Ok(());
+        };
         if partition.log().closed_end() < awaits_tiering {
             partition.log().roll()?;
         }
@@ -177,24 +191,27 @@ impl Uploader {
             && let Some(segment) = partition.log().segment_range(open).filter(|it| it.start < first)
         {
             first = segment.start.max(partition.local_start());
-            partition.rewind_upload(&run, first);
+            diskless.update(|state, _| state.rewind_upload(&run, first));
         }
         if first < partition.log().closed_end() {
             let tiered_end = self.wal.remote.tiered_end(partition).unwrap_or(0);
-            let Some(next) = partition.skip_upload(&run, tiered_end) else { return Ok(()) };
+            let Some(next) = diskless.with(|state, log| state.skip_upload(&run, tiered_end, log)) else {
+                return Ok(());
+            };
             first = next;
         }
         let (now, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         while first < end && *left > 0 && parts.len() < MAX_SECTIONS {
             let read = read_section(partition, first, *left as u32);
-            if !partition
-                .advance_upload(&run, read.as_ref().ok().and_then(Option::as_ref).map_or(first, |it| it.0.next))
-            {
+            let next = read.as_ref().ok().and_then(Option::as_ref).map_or(first, |it| it.0.next);
+            if diskless.with(|state, _| Some(state.advance_upload(&run, next))) != Some(true) {
                 break;
             }
             let Some((section, records)) = read? else { break };
-            (first, *left) = (section.next, left.saturating_sub(records.len()));
-            let (section, read_at) = (Section { leader_epoch: *run, ..section }, (first >= end).then_some(now));
+            first = section.next;
+            *left = left.saturating_sub(records.len());
+            let section = Section { leader_epoch: *run, ..section };
+            let read_at = (first >= end).then_some(now);
             parts.push(Part { partition: partition.clone(), run: run.clone(), section, records, read_at });
         }
         Ok(())
@@ -265,9 +282,19 @@ impl Uploader {
             let uses_bucket = is_cheaper && self.late_uploads.load(Ordering::Relaxed) == 0;
             if uploads.auto_uses_bucket.swap(uses_bucket, Ordering::SeqCst) && !uses_bucket {
                 let all = self.wal.logs.partitions.all();
-                all.iter().filter(|it| it.direct_mode() == Some(DirectMode::Auto)).for_each(|it| it.resume_uploads());
+                let replicas = all.iter().map(|it| Diskless::of(it));
+                replicas.filter(|it| it.mode() == Some(DirectMode::Auto)).for_each(Diskless::resume_uploads);
             }
         }
+    }
+}
+
+/// About the bytes that no upload has read yet, up to `max_bytes`.
+fn unread_bytes(partition: &Partition, max_bytes: u32) -> u32 {
+    match Diskless::of(partition).with(|state, _| state.cursor()) {
+        Some(cursor) if cursor < partition.log().closed_end() => max_bytes,
+        Some(cursor) => partition.read_own(cursor, max_bytes).ok().flatten().map_or(0, |it| it.length),
+        None => 0,
     }
 }
 
@@ -278,7 +305,7 @@ fn read_section(
     max_bytes: u32,
 ) -> Result<Option<(Section, Bytes)>, Box<dyn std::error::Error>> {
     let mut section = Section {
-        key: partition.remote_key(),
+        key: partition.key(),
         batch_epoch: NO_EPOCH,
         previous_epoch: partition.epoch_before(first)?,
         first,

@@ -17,7 +17,7 @@ use wire::{Api, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_
 
 use super::memory::Allowance;
 use super::{FetcherParts, Followed, Key, Mailbox, download, log_starts, messages};
-use crate::partition::{AppendError, Durability, Partition};
+use crate::partition::{AppendError, Diskless, Durability, Partition, Tiered};
 use crate::peers::{Address, Connection, PeerError, Role};
 
 /// The backoff after the second connection failure in a row; the first is retried at once. It doubles from there.
@@ -374,7 +374,12 @@ impl Fetcher {
             tasks::block_in_place(|| partition.truncate_diverging(*epoch, directory, common))?;
         } else {
             partition.append_fetched(*epoch, directory, records, fetched)?;
-            partition.note_stored_end(download::referral(fetched).map_or(types::NO_OFFSET, |it| it.stored_end));
+            Diskless::of(partition).update(|state, log| {
+                state.note_leaders_stored_end(
+                    download::referral(fetched).map_or(types::NO_OFFSET, |it| it.stored_end),
+                    log,
+                );
+            });
         }
         if must_leave.is_some_and(|before| partition.position(*epoch) == before) {
             Err(PartitionError::NoProgress)
@@ -404,7 +409,7 @@ impl Fetcher {
         let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
         match self
             .mailbox
-            .write(key, || tasks::block_in_place(|| partition.skip_remote(*epoch, directory)))
+            .write(key, || tasks::block_in_place(|| Tiered::of(partition).skip_remote(*epoch, directory)))
             .transpose()?
         {
             Some(false) => Err(PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage)),

@@ -25,7 +25,7 @@ use types::{LeaderEpoch, NodeId, Uuid};
 use crate::cluster::Cluster;
 use crate::directories::Directories;
 use crate::metrics::Replication;
-use crate::partition::{Durability, Partition};
+use crate::partition::{Diskless, Durability, Partition};
 use crate::peers::{LostBrokers, Peers};
 use crate::quotas::Throttles;
 use fetcher::Fetcher;
@@ -210,7 +210,7 @@ impl Fetchers {
         if table.assigned.get(&key).is_some_and(|it| (it.leader, it.followed.1) == (leader, epoch)) {
             return;
         }
-        let current = table.current_fetcher(&key, leader).filter(|_| !partition.is_diskless());
+        let current = table.current_fetcher(&key, leader).filter(|_| !Diskless::of(partition).is_on());
         let mailbox = current.unwrap_or_else(|| self.next_fetcher(&mut table, leader, partition));
         let followed = (partition.clone(), epoch);
         let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
@@ -224,7 +224,7 @@ impl Fetchers {
     /// the load, because a broker leads every n-th partition of a topic.
     fn next_fetcher(&self, table: &mut Table, leader: NodeId, partition: &Partition) -> Arc<Mailbox> {
         let assignments = table.assignments.entry(leader).or_default();
-        let is_diskless = partition.is_diskless();
+        let is_diskless = Diskless::of(partition).is_on();
         let index = if is_diskless { DISKLESS_FETCHER } else { *assignments % table.fetchers_per_leader };
         *assignments += u64::from(!is_diskless);
         let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
@@ -252,8 +252,8 @@ impl Fetchers {
 
     /// Moves a partition to another fetcher if `diskless.enable` has changed.
     pub fn update_diskless(&self, partition: &Partition) {
-        let (mut table, key) = (self.table.lock(), partition.remote_key());
-        if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != partition.is_diskless())
+        let (mut table, key) = (self.table.lock(), partition.key());
+        if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != Diskless::of(partition).is_on())
             && let Some(mut assigned) = table.assigned.remove(&key)
         {
             self.reassign(&mut table, key, &mut assigned);

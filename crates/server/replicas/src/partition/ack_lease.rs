@@ -71,7 +71,7 @@ impl Partition {
     /// Must the acknowledgement of these records pass [`Partition::lease_state`]? If not, it counts as given.
     #[inline]
     pub fn needs_ack_lease(&self, records: Unacknowledged) -> bool {
-        let is_enabled = self.context.activity.lease.acks.is_enabled();
+        let is_enabled = self.context.lease.acks.is_enabled();
         if !is_enabled {
             self.note_acknowledged(records);
         }
@@ -80,7 +80,7 @@ impl Partition {
 
     /// The error code for the producer, or `None` while the response must wait.
     pub fn lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
-        let (lease, Unacknowledged { term, end, needs_isr, .. }) = (&self.context.activity.lease.acks, records);
+        let (lease, Unacknowledged { term, end, needs_isr, .. }) = (&self.context.lease.acks, records);
         // Read before the role, because a new lease starts after the metadata that has ended the term.
         let holds = lease.holds(now);
         match &*self.role.lock() {
@@ -121,7 +121,7 @@ impl Partition {
             return;
         }
         let records = (end - first_offset) as u64;
-        self.context.activity.lease.acks.lost_records.add(records);
+        self.context.lease.acks.lost_records.add(records);
         static LINE: Seldom = Seldom::new();
         LINE.say_up_to(MAX_LINES, self.context.clock.monotonic(), |left_out| {
             tracing::warn!(

@@ -1,7 +1,6 @@
 //! `Activity`: what has happened in any partition since a periodic task last looked. An idle broker skips those tasks,
 //! so it does no work per partition.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
@@ -9,12 +8,8 @@ use tokio::sync::Notify;
 /// The reasons for which periodic tasks must visit the partitions.
 #[derive(Debug, Default)]
 pub struct Activity {
-    /// Writes check this themselves, so no task visits the partitions when it expires.
-    pub(super) lease: Arc<super::Lease>,
     /// A follower of this broker may be behind.
     pub lag: Flag,
-    /// The diskless partitions that have new records.
-    pub uploads: super::Uploads,
     /// A high watermark may have moved.
     pub high_watermarks: Flag,
     /// The publisher has applied metadata to a replica.
@@ -31,10 +26,6 @@ pub struct Activity {
     pub(crate) later_starts: Notify,
     /// Since the start, a replica has been corrupt, has waited for another to compact, or has lacked the object store.
     pub has_had_alerts: AtomicBool,
-    /// A replica has become tiered.
-    pub tiered: Notify,
-    /// Set on a broker with an object store.
-    pub remote: std::sync::OnceLock<std::sync::Weak<dyn super::RemoteReads>>,
 }
 
 /// Raised after a change, and taken before the scan that handles it.

@@ -159,6 +159,8 @@ mod tests {
             sync_turns: SyncTurns::new(1),
             isr_changes,
             activity: Arc::default(),
+            lease: Arc::default(),
+            store: Arc::default(),
         };
         let partition = Arc::new(Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), Arc::new(context)));
         let (replicas, in_sync) = (vec![1], vec![1]);

@@ -70,7 +70,7 @@ impl Partition {
     }
 
     /// A follower stops at the free-space threshold at which a leader would, which leaves the rest to the metadata log.
-    pub(super) fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
+    pub fn check_free_space(&self, directory: &LogDirectory) -> Result<(), StorageError> {
         let limit = if types::is_internal(self.topic_name()) { Room::Exhausted } else { Room::Scarce };
         if directory.room() < limit {
             Ok(())
@@ -115,12 +115,13 @@ impl Partition {
         })
     }
 
-    pub(super) fn as_follower(
+    /// Runs a write under the write gate, if this replica follows in this leader epoch.
+    pub fn as_follower(
         &self,
         epoch: LeaderEpoch,
         write: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), AppendError> {
-        self.with_patience(|| {
+        self.block_if_slow(|| {
             let _gate = self.lock_write_gate();
             let follows = matches!(*self.role.lock(), Role::Follower { epoch: current, .. } if current == epoch);
             if !follows && !canary::planted("fetched-batch-ignores-role") {

@@ -45,7 +45,7 @@ impl Partition {
     }
 
     fn expects_gaps(&self) -> bool {
-        self.log.options().compact || self.is_mirrored()
+        self.log.options().compact || self.has_foreign_batches()
     }
 
     /// Appends fetched batches, unless they have a gap that the leader's log cannot have.

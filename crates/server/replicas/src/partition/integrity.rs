@@ -93,7 +93,7 @@ impl Partition {
     /// flipped bit in the last batch can give it to the log, which would then win against longer ones.
     pub fn plausible_epoch(&self, last: LeaderEpoch, current: LeaderEpoch) -> Result<LeaderEpoch, StorageError> {
         // Mirrored batches keep the epochs of their source.
-        if last < current || self.is_mirrored() {
+        if last < current || self.has_foreign_batches() {
             return Ok(last);
         }
         Ok(self.log.epoch_starts()?.iter().map(|start| start.epoch).rfind(|epoch| *epoch < current).unwrap_or(last))

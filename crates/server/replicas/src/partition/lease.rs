@@ -67,7 +67,7 @@ impl Partition {
             return true;
         }
         let now = self.context.clock.monotonic();
-        if self.context.activity.lease.holds(now) || types::canary::planted("lease-never-expires") {
+        if self.context.lease.holds(now) || types::canary::planted("lease-never-expires") {
             return true;
         }
         let mut successors = self.successors(leader);

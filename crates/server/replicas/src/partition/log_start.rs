@@ -73,6 +73,17 @@ impl Default for FollowedStart {
 }
 
 impl Partition {
+    /// The first offset on this replica's disk.
+    pub fn local_start(&self) -> Offset {
+        self.log.local_start_offset()
+    }
+
+    /// Lets consumers and followers see a new log start offset.
+    pub fn announce_log_start(&self) {
+        self.replica_fetches.mark();
+        self.waiters.wake();
+    }
+
     pub fn explained_log_start(&self) -> LogStart {
         let deletion = self.log.deletion();
         LogStart { offset: self.log_start(), deletion }
@@ -146,7 +157,7 @@ impl Partition {
             tracing::info!(target: "replication", partition = %self, from = before, to = self.log_start(),
                 "moved the log start offset past records that an earlier leader deleted or that have expired");
             self.announce_log_start();
-            self.context.activity.uploads.log_start_moved.notify_one();
+            self.log_start_moved();
             directory.store_log_starts(std::slice::from_ref(&self.log)).map_err(|error| error.code())?;
         }
         adopted.map_err(|error| error.code())

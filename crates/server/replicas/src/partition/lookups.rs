@@ -89,7 +89,7 @@ impl Partition {
     /// Moves the log start ahead; says where it is now. −1 means everything that is committed.
     pub fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
         self.check_leader(NO_EPOCH)?;
-        if !self.rules.load().deletes || self.check_not_mirrored(false).is_err() {
+        if !self.rules.load().deletes || self.check_writable(false).is_err() {
             return Err(ErrorCode::PolicyViolation);
         }
         let committed = self.log.high_watermark();
@@ -99,7 +99,7 @@ impl Partition {
         }
         self.log.delete_records_before(before).map_err(|error| error.code())?;
         self.replica_fetches.mark();
-        self.context.activity.uploads.log_start_moved.notify_one();
+        self.log_start_moved();
         Ok(self.log.log_start_offset())
     }
 

@@ -4,51 +4,58 @@
 //!  produce ─▶ validate ─▶ leader? enough in sync? ─▶ log ─▶ high watermark ─▶ wake waiters
 //!  fetch   ─▶ leader? epoch? diverged? ─▶ log up to the high watermark (or the last stable offset)
 //! ```
+//!
+//! Diskless topics, mirrors and tiering act only at the points in `features`:
+//!
+//! | Point | Called from | What a feature does there |
+//! |---|---|---|
+//! | admit an append | `produce.rs` | A mirror rejects local writes. A diskless topic rejects them behind a backlog. |
+//! | limit replication | `role.rs` | A diskless topic withholds records from the followers until their upload. |
+//! | change role | `role.rs` | Uploads begin or end. A leader that missed a mirror's switch appends the final markers. |
+//! | choose a read's source | `read.rs` | A tiered topic reads old offsets from the object store. |
+//! | interpret and clean up the log | checks, lookups, compaction | A mirror's batches keep the source's gaps and epochs. |
 
 mod ack_lease;
 mod acknowledge;
 mod activity;
 mod commit_waiters;
 mod compacted_copy;
-mod diskless;
 mod durability;
 mod errors;
+mod features;
 mod follow;
 pub mod gaps;
 mod integrity;
 mod lease;
 mod log_start;
 mod lookups;
-mod mirror;
 mod placement;
 mod produce;
 mod read;
-mod rebuild;
+mod read_data;
 mod registry;
 mod replica_fetches;
 mod role;
 mod sync_turns;
-mod tiered;
 mod truncation;
 mod waiters;
 
 pub use acknowledge::Unacknowledged;
 pub(crate) use activity::Activity;
-pub use diskless::{Run, Uploads};
 pub use durability::Durability;
 pub use errors::{AppendError, ReadError};
+pub use features::{Diskless, Mirrored, RemoteRead, RemoteReads, StoreContext, Tier, TierRules, Tiered, Uploads};
 pub(crate) use integrity::Awaited;
 pub use lease::Lease;
 pub use log_start::{LaterStart, LogStart};
 pub use lookups::Found;
-pub use mirror::SourceBatches;
 pub use produce::{ProduceFrom, QueuedBatch, TopicRules};
 pub use read::{Isolation, Read, ReadRequest};
+pub use read_data::ReadData;
 pub use registry::{Partitions, Topic};
 pub use replica_fetches::{ChangedSlots, Subscription};
 pub use role::{Replicas, Term};
 pub use sync_turns::SyncTurns;
-pub use tiered::{REMOTE_POSITION, RemoteRead, RemoteReads, TierRules, is_remote, remote_bytes};
 pub use waiters::{Precedence, Waiter, Waiters, Watch};
 
 use std::fmt;
@@ -73,6 +80,9 @@ pub struct PartitionContext {
     /// Takes a partition each time that it has a new pending ISR change, of which it has one at a time.
     pub isr_changes: UnboundedSender<Arc<Partition>>,
     pub activity: Arc<Activity>,
+    /// Writes check this themselves, so no task visits the partitions when it expires.
+    pub lease: Arc<Lease>,
+    pub store: Arc<StoreContext>,
 }
 
 /// One replica on this node.
@@ -88,8 +98,7 @@ pub struct Partition {
     write_gate: Mutex<()>,
     role: Mutex<Role>,
     placement: placement::Placement,
-    diskless: diskless::Diskless,
-    mirroring: mirror::Mirroring,
+    features: features::Features,
     replica_fetches: replica_fetches::Subscribers,
     waiters: Waiters,
     commits: commit_waiters::CommitWaiters,
@@ -101,7 +110,6 @@ pub struct Partition {
     integrity: Mutex<integrity::Integrity>,
     truncations: truncation::Truncations,
     followed_start: log_start::FollowedStart,
-    tier: std::sync::OnceLock<Box<tiered::Tier>>,
 }
 
 impl fmt::Display for Partition {
@@ -137,8 +145,7 @@ impl Partition {
             write_gate: Mutex::default(),
             role: Mutex::new(Role::Follower { leader: NO_NODE, epoch: NO_EPOCH, last_term: None }),
             placement: placement::Placement::default(),
-            diskless: diskless::Diskless::default(),
-            mirroring: mirror::Mirroring::default(),
+            features: features::Features::default(),
             replica_fetches: replica_fetches::Subscribers::default(),
             waiters: Waiters::default(),
             commits: commit_waiters::CommitWaiters::default(),
@@ -147,7 +154,6 @@ impl Partition {
             sync_failed: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             integrity: Mutex::default(),
-            tier: Default::default(),
         }
     }
 
@@ -186,6 +192,11 @@ impl Partition {
 
     pub fn topic_id(&self) -> types::Uuid {
         self.topic_id
+    }
+
+    /// The topic id and the partition number.
+    pub fn key(&self) -> (types::Uuid, i32) {
+        (self.topic_id, self.number())
     }
 
     pub fn waiters(&self) -> &Waiters {

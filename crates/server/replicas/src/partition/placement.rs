@@ -18,6 +18,7 @@ pub(super) struct Placement {
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
     awaits_first_fetch: AtomicBool,
+    is_confirmed: AtomicBool,
     clean_since: AtomicI32,
 }
 
@@ -41,6 +42,15 @@ impl Partition {
     /// Is this replica in the ISR, by the last published metadata?
     pub fn is_in_isr(&self) -> bool {
         self.placement.is_in_isr.load(Ordering::Relaxed)
+    }
+
+    /// Has the replica been in the ISR of a live leader since this process started?
+    pub fn is_confirmed(&self) -> bool {
+        self.placement.is_confirmed.load(Ordering::Relaxed)
+    }
+
+    pub fn confirm(&self) {
+        self.placement.is_confirmed.store(true, Ordering::Relaxed);
     }
 
     /// Every leader after this leader epoch had all committed records.

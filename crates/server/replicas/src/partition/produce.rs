@@ -139,7 +139,7 @@ impl Partition {
         if !adds && !self.log.options().transaction_verification {
             return Ok(None);
         }
-        let begun = self.with_patience(|| self.log.begin_verification(producer.0, producer.1, base_sequence, adds));
+        let begun = self.block_if_slow(|| self.log.begin_verification(producer.0, producer.1, base_sequence, adds));
         begun.map_err(|error| error.code())
     }
 
@@ -158,12 +158,12 @@ impl Partition {
             self.log.note_rejected_batch(header.producer_id(), header.base_sequence());
             return Err(AppendError::NotLeader);
         }
-        self.with_patience(|| {
+        self.block_if_slow(|| {
             let _gate = self.lock_write_gate();
-            let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_upload(size).map(|()| led));
+            let led = self.term_to_append(term, needs_isr).and_then(|led| self.admit_bytes(size).map(|()| led));
             let (term, epoch) =
                 led.inspect_err(|_| self.log.note_rejected_batch(header.producer_id(), header.base_sequence()))?;
-            self.check_not_mirrored(header.is_control())?;
+            self.check_writable(header.is_control())?;
             append.leader_epoch = epoch;
             let queued = self.log.queue(&append)?;
             Ok(QueuedBatch { term, queued, records: header.count(), repacked, size, conversion: None })
@@ -180,18 +180,18 @@ impl Partition {
     pub fn write_log(&self) {
         // A large batch was written when it was queued: no second thread is woken for nothing.
         if !(self.log.is_slow() && self.log.is_written()) {
-            self.with_patience(|| self.log.write_queued());
+            self.block_if_slow(|| self.log.write_queued());
         }
     }
 
-    /// Does something that writes to the log, or waits for somebody who does. Linux stops whoever writes when too many pages wait for
-    /// the disk, for up to 200 ms at a time: where that is to be expected, the other connections of this thread go on elsewhere.
-    pub fn with_patience<T>(&self, work: impl FnOnce() -> T) -> T {
+    /// Runs work that writes to the log, or waits for a writer. Linux pauses a writer for up to 200 ms when too many
+    /// pages are dirty. If that is likely, this worker's other tasks continue on another thread.
+    pub fn block_if_slow<T>(&self, work: impl FnOnce() -> T) -> T {
         if self.log.is_slow() { tasks::block_in_place(work) } else { work() }
     }
 
     /// The gate's holder may be waiting for the disk, so a worker hands off its other tasks before it waits long.
-    pub(super) fn lock_write_gate(&self) -> MutexGuard<'_, ()> {
+    pub fn lock_write_gate(&self) -> MutexGuard<'_, ()> {
         self.write_gate
             .try_lock_for(Duration::from_millis(1))
             .unwrap_or_else(|| tasks::block_in_place(|| self.write_gate.lock()))

@@ -1,4 +1,4 @@
-//! Reading: whole batches, as a slice of a file.
+//! Reading: whole batches, as a slice of a file or as bytes from the object store.
 
 use std::sync::atomic::Ordering;
 
@@ -6,7 +6,7 @@ use runtime::FileSlice;
 use storage::{ReadResult, StorageError, Verified};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
-use super::{Partition, ReadError};
+use super::{Partition, ReadData, ReadError};
 
 /// What a reader wants to see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +36,8 @@ pub struct ReadRequest {
 /// What was read.
 #[derive(Debug)]
 pub struct Read {
-    pub slice: Option<FileSlice>,
-    /// The slice ends with its segment or with the reader's limit, and more follows: waiting would not make it longer.
+    pub data: Option<ReadData>,
+    /// The data ends with its segment or with the reader's limit, and more follows: waiting would not make it longer.
     pub is_cut: bool,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
@@ -56,26 +56,7 @@ impl Partition {
             false if request.allows_follower => {}
             false => return Err(ErrorCode::NotLeaderOrFollower.into()),
         }
-        let isolation = match request.isolation {
-            Isolation::Uncommitted => storage::Isolation::HighWatermark,
-            Isolation::Committed => storage::Isolation::LastStable,
-        };
-        let read = if self.log.is_tiered() {
-            self.read_tiered(request, isolation)?
-        } else {
-            self.read_local(request.offset, request, isolation).inspect_err(|error| self.note_damage(error))?
-        };
-        let committed = request.isolation == Isolation::Committed;
-        let end = if committed { read.last_stable_offset } else { read.high_watermark };
-        Ok(Read {
-            is_cut: read.slice.is_some() && read.next_offset < end,
-            slice: read.slice,
-            high_watermark: read.high_watermark,
-            last_stable_offset: read.last_stable_offset,
-            log_start_offset: read.log_start_offset,
-            aborted: committed.then_some(read.aborted),
-            preferred_replica: None,
-        })
+        self.read_from_source(request)
     }
 
     /// Reads up to the log end for a follower whose position [`Partition::follower_fetched`] has checked.
@@ -95,7 +76,7 @@ impl Partition {
         let read = read.inspect_err(|error| self.note_damage(error))?;
         Ok(Read {
             is_cut: read.slice.is_some() && read.next_offset < read.log_end_offset,
-            slice: read.slice,
+            data: read.slice.map(ReadData::Local),
             high_watermark: read.high_watermark,
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
@@ -104,16 +85,24 @@ impl Partition {
         })
     }
 
-    pub(super) fn read_local(
-        &self,
-        offset: Offset,
-        request: &ReadRequest,
-        isolation: storage::Isolation,
-    ) -> Result<ReadResult, StorageError> {
-        match request.is_estimate {
-            true => self.log.measure(offset, request.max_bytes, request.at_least_one, isolation),
-            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation),
-        }
+    /// Reads from the disk for a consumer. `offset` can be after the request's, behind a gap.
+    pub(super) fn read_local(&self, offset: Offset, request: &ReadRequest) -> Result<Read, StorageError> {
+        let is_committed = request.isolation == Isolation::Committed;
+        let isolation = if is_committed { storage::Isolation::LastStable } else { storage::Isolation::HighWatermark };
+        let read = match request.is_estimate {
+            true => self.log.measure(offset, request.max_bytes, request.at_least_one, isolation)?,
+            false => self.read_log(offset, request.max_bytes, request.at_least_one, isolation)?,
+        };
+        let readable_end = if is_committed { read.last_stable_offset } else { read.high_watermark };
+        Ok(Read {
+            is_cut: read.slice.is_some() && read.next_offset < readable_end,
+            data: read.slice.map(ReadData::Local),
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            aborted: is_committed.then_some(read.aborted),
+            preferred_replica: None,
+        })
     }
 
     /// Records from before the last checkpoint may have left the page cache. While they are searched for, the worker's

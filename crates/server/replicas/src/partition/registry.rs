@@ -7,7 +7,7 @@ use machine::SharedMap;
 use parking_lot::Mutex;
 use types::{Str, Uuid};
 
-use super::{Activity, Partition};
+use super::{Activity, Partition, StoreContext};
 use crate::metrics::TopicCounts;
 
 /// A topic as this node has it: the partitions of which it holds a replica.
@@ -72,11 +72,13 @@ pub struct Partitions {
     /// What belongs to topics that are gone, or never were here.
     elsewhere: TopicCounts,
     activity: Arc<Activity>,
+    store: Arc<StoreContext>,
 }
 
 impl Partitions {
-    pub fn with_lease(lease: Arc<super::Lease>) -> Partitions {
-        Partitions { activity: Arc::new(Activity { lease, ..Activity::default() }), ..Partitions::default() }
+    /// What they share with the tasks of the object store.
+    pub fn store(&self) -> &Arc<StoreContext> {
+        &self.store
     }
 
     /// What has happened in any partition.

@@ -76,20 +76,18 @@ impl Partition {
         let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
-        let released = self.begin_uploads(view.epoch, view.is_recovering).unwrap_or(end);
+        let released = self.before_leading(view.epoch, view.is_recovering).unwrap_or(end);
         let epoch = view.epoch;
         let leader = Leader::withholding(view, released..end, committed, self.rules.load().min_in_sync, now);
         *role = Role::Leader(term, Box::new(leader));
         drop(role);
-        let has_grown = self.seal_if_missed(epoch);
+        let has_grown = self.append_opening_batches(epoch);
         drop(gate);
         self.change_leader(|leader| Some(leader.high_watermark()));
         if has_grown {
             self.log_has_grown(&Precedence::default());
         }
-        if self.is_diskless() {
-            self.resume_uploads();
-        }
+        self.after_election();
         self.isr_changed();
         new_term
     }
@@ -125,7 +123,7 @@ impl Partition {
             Role::Follower { last_term, .. } => (false, *last_term),
         };
         *role = Role::Follower { leader, epoch, last_term };
-        self.end_uploads();
+        self.before_following();
         drop((role, gate));
         self.commits.wake_up_to(Offset::MAX);
         self.waiters.wake();
@@ -179,13 +177,13 @@ impl Partition {
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub fn log_has_grown(&self, readers: &Precedence) {
         self.log.record_end();
-        if !self.queue_upload() {
+        if !self.withhold_appended() {
             self.replicate(readers);
         }
     }
 
-    /// Offers the followers all records that do not wait for an upload.
-    pub(super) fn replicate(&self, readers: &Precedence) {
+    /// Offers the followers all records that no feature withholds.
+    pub fn replicate(&self, readers: &Precedence) {
         let has_moved = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
                 leader.local_end(self.released_end(), || self.context.clock.monotonic());

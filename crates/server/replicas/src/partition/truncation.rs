@@ -1,4 +1,4 @@
-//! A follower's truncations. Records that are or may be committed are copied first. All of this runs under the write
+//! A follower's truncations. Records that are or may be committed are copied first. The caller of each holds the write
 //! gate.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Truncations {
 }
 
 impl Partition {
-    pub(super) fn truncate(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
+    pub fn truncate(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
         let from = self.log_end();
         if let Some(reason) = self.reason_to_keep(offset).filter(|_| (0..from).contains(&offset)) {
             self.keep_copy(directory, offset, reason)?;
@@ -71,7 +71,7 @@ impl Partition {
         }
         let is_clean = self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|it| it >= self.clean_since()));
         // Mirrored batches have the source's epochs, and the leader copies them again.
-        (!is_clean && !self.is_mirroring()).then_some(Truncation::AfterOutage)
+        (!is_clean && !self.has_foreign_source()).then_some(Truncation::AfterOutage)
     }
 
     pub(super) fn keep_copy(
@@ -101,13 +101,13 @@ impl Partition {
         Ok(())
     }
 
-    pub(super) fn restart_log(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
+    pub fn restart_log(&self, directory: &Arc<LogDirectory>, offset: Offset) -> Result<(), StorageError> {
         let result = self.log.truncate_fully_and_start_at(offset);
         self.note_truncation(directory);
         result
     }
 
-    pub(super) fn note_truncation(&self, directory: &Arc<LogDirectory>) {
+    pub fn note_truncation(&self, directory: &Arc<LogDirectory>) {
         let Truncations { loaded_end, fetched_end, pending, is_pending } = &self.truncations;
         loaded_end.fetch_min(self.log_end(), Ordering::Relaxed);
         fetched_end.fetch_min(self.log_end(), Ordering::Relaxed);
@@ -129,7 +129,7 @@ impl Partition {
     }
 
     /// Precedes the first append after a truncation. The first partition of a directory does the work for all.
-    pub(super) fn checkpoint_truncation(&self) -> Result<(), StorageError> {
+    pub fn checkpoint_truncation(&self) -> Result<(), StorageError> {
         if self.has_pending_truncation() {
             let pending = self.truncations.pending.lock().clone();
             tasks::block_in_place(|| pending.map_or(Ok(()), |directory| directory.checkpoint_truncations()))?;

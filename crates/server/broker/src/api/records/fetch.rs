@@ -17,7 +17,7 @@ use foldhash::{HashMap, HashMapExt};
 use metadata::image::QuotaKey;
 use observe::Seldom;
 use replicas::fetch_sessions::{ConsumerPartitions, PartitionRef, SharedConsumer, TopicRef};
-use replicas::partition::{Isolation, Partition, Read, ReadError};
+use replicas::partition::{Isolation, Partition, Read, ReadData, ReadError};
 use replicas::quotas::{Fetched, client};
 use runtime::FileSlice;
 use security::{Operation, Resource};
@@ -201,7 +201,7 @@ impl Found {
     /// Bytes of records.
     pub(super) fn length(&self) -> usize {
         match self {
-            Found::Data(read) => read.slice.as_ref().map_or(0, |slice| slice.length as usize),
+            Found::Data(read) => read.data.as_ref().map_or(0, |data| data.length() as usize),
             Found::Failed(..) | Found::Diverging(..) => 0,
         }
     }
@@ -219,11 +219,12 @@ impl Slices {
         Slices { deferred: Vec::new(), room: node.memory.work.usual().bytes() / 2 }
     }
 
-    pub(crate) fn records(&mut self, slice: Option<FileSlice>) -> Result<Records, ErrorCode> {
-        let Some(slice) = slice else { return Ok(Records::default()) };
-        if let Some(bytes) = replicas::partition::remote_bytes(&slice) {
-            return Ok(Records::Bytes(bytes));
-        }
+    pub(crate) fn records(&mut self, data: Option<ReadData>) -> Result<Records, ErrorCode> {
+        let slice = match data {
+            None => return Ok(Records::default()),
+            Some(ReadData::Remote(bytes)) => return Ok(Records::Bytes(bytes)),
+            Some(ReadData::Local(slice)) => slice,
+        };
         if slice.length <= COPY_UP_TO && slice.length as usize <= self.room {
             let copied = slice.read_if_cached().map_err(|error| {
                 tracing::error!(%error, "cannot read a segment");
@@ -242,7 +243,7 @@ impl Slices {
 
 pub(super) fn partition_answer(number: i32, result: Found, slices: &mut Slices) -> Answer {
     match result {
-        Found::Data(read) => match slices.records(read.slice) {
+        Found::Data(read) => match slices.records(read.data) {
             Err(code) => failed(number, code, None),
             Ok(records) => Answer {
                 partition_index: number,

@@ -103,7 +103,7 @@ async fn tiered_end(context: &Context, partition: &Partition) -> Result<Option<O
     let Some(remote) = context.node.broker().remote.as_ref().filter(|_| partition.log().is_tiered()) else {
         return Ok(None);
     };
-    Box::pin(tasks::timeout(CATALOG_TIMEOUT, remote.catalog.loaded(partition.remote_key()))).await;
+    Box::pin(tasks::timeout(CATALOG_TIMEOUT, remote.catalog.loaded(partition.key()))).await;
     remote.tiered_end(partition).map(Some).ok_or(ErrorCode::OffsetNotAvailable)
 }
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use replicas::fetch_sessions::{ReplicaSession, Slot, TopicRef, Wanted, has_long_name};
-use replicas::partition::gaps;
 use replicas::partition::{ChangedSlots, Partition, ReadError};
+use replicas::partition::{Diskless, gaps};
 use replicas::peers::SOFTWARE_NAME;
 use replicas::quotas::Throttle;
 use replication::FollowerFetch;
@@ -176,7 +176,7 @@ fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
 fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch, max_bytes: u32) -> Pass {
     let mut download = session.download_bytes;
     let matches_log_starts = session.matches_log_starts;
-    let _whole_objects = download.map(|_| node.broker().partitions.activity().uploads.releasing.read());
+    let _whole_objects = download.map(|_| node.broker().partitions.store().uploads.releasing.read());
     session.take_changes();
     let (mut pass, changed) = (Pass::default(), session.changed.clone());
     session.each_active(|slot| {
@@ -187,13 +187,13 @@ fn read_active(node: &Node, session: &mut ReplicaSession, fetch: &FollowerFetch,
             let (epoch, offset) = (slot.wanted.current_leader_epoch, slot.wanted.fetch_offset);
             let download = download.as_mut().filter(|_| !is_throttled && partition.purged_above(offset).is_none());
             let sends_records;
-            (slot.referral, sends_records) = partition.refer(offset, download).unzip();
+            (slot.referral, sends_records) = Diskless::of(partition).refer(offset, download).unzip();
             pass.is_urgent |= has_references(slot);
             let may_read = sends_records != Some(false)
                 && (!is_throttled || pass.has_allowance(&node.broker().throttles.leader, node.clock.monotonic()));
             let (room, at_least_one) = if may_read { (room, pass.bytes == 0) } else { (0, false) };
             let read = partition.read_for_follower(epoch, offset, room, at_least_one)?;
-            pass.throttled_bytes += read.slice.as_ref().filter(|_| is_throttled).map_or(0, |it| it.length as usize);
+            pass.throttled_bytes += read.data.as_ref().filter(|_| is_throttled).map_or(0, |it| it.length() as usize);
             Ok(read)
         });
         let found = Found::of(read, slot.subscription.as_ref().map(|it| &*it.partition));
@@ -275,7 +275,7 @@ fn respond(
         let mut has_new_start = false;
         if let Found::Data(read) = &found {
             let marks = (read.high_watermark, read.log_start_offset);
-            let has_records = read.slice.is_some() || has_references(slot);
+            let has_records = read.data.is_some() || has_references(slot);
             has_new_start = slot.sent.1 != read.log_start_offset;
             is_news = std::mem::replace(&mut slot.sent, marks) != marks || has_records || is_full;
             let has_all =

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use coordinators::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
 use metadata::image::QuotaKey;
-use replicas::partition::Waiter;
+use replicas::partition::{ReadData, Waiter};
 use replicas::quotas::client;
 use tokio::time::Instant;
 use types::ErrorCode;
@@ -71,7 +71,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
             () = context.session.another_after(arrivals) => {}
         }
     }
-    let bytes: f64 = results.values().flatten().flatten().map(|it| f64::from(it.slice.length)).sum();
+    let bytes: f64 = results.values().flatten().flatten().map(|it| f64::from(it.data.length())).sum();
     let pause = limited.map(|it| node.quotas.use_up(QuotaKey::ConsumerByteRate, &it, bytes, node.clock.monotonic()));
     respond(&context, &fetch.session, results, failures).and_pause(pause.unwrap_or_default())
 }
@@ -211,10 +211,10 @@ impl Fetch {
                 }
                 Ok(Fetched::Records(delivery)) => {
                     limits.max_records -= delivery.acquired.iter().map(|it| it.end - it.first).sum::<i64>();
-                    if replicas::partition::is_remote(&delivery.slice) {
+                    if matches!(delivery.data, ReadData::Remote(_)) {
                         limits.max_bytes = limits.max_bytes.min(MAX_REMOTE_BYTES as u32);
                     }
-                    limits.max_bytes = limits.max_bytes.saturating_sub(delivery.slice.length);
+                    limits.max_bytes = limits.max_bytes.saturating_sub(delivery.data.length());
                     limits.at_least_one = false;
                     Ok(Some(delivery))
                 }
@@ -240,8 +240,8 @@ fn respond(
     let (broker, mut responses) = (context.node.broker(), Vec::<Response>::new());
     for (id, result) in results {
         let records = result.and_then(|delivery| {
-            let (slice, acquired) = delivery.map(|it| (it.slice, it.acquired)).unzip();
-            Ok((slices.records(slice)?, acquired.unwrap_or_default()))
+            let (data, acquired) = delivery.map(|it| (it.data, it.acquired)).unzip();
+            Ok((slices.records(data)?, acquired.unwrap_or_default()))
         });
         let code = records.as_ref().err().copied().unwrap_or(ErrorCode::None);
         let (records, acquired): (Records, Vec<_>) = records.unwrap_or_default();

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use controller::fitness::{Judge, Symptom};
+use replicas::partition::Diskless;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use types::{NO_OFFSET, Offset, Str, Uuid};
@@ -65,8 +66,8 @@ async fn on_workers(node: &Node, symptom: &Notify) {
     loop {
         symptom.notified().await;
         let Some(partitions) = node.broker.as_ref().map(|it| &it.partitions) else { continue };
-        if partitions.activity().uploads.are_failing.load(Ordering::Relaxed) {
-            partitions.for_each(|partition| partition.offer_withheld());
+        if partitions.store().uploads.are_failing.load(Ordering::Relaxed) {
+            partitions.for_each(|partition| Diskless::of(partition).offer_withheld());
         }
     }
 }

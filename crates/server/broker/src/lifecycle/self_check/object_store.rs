@@ -65,7 +65,7 @@ impl StoreCheck {
         let age = self.unproven_for.filter(|&age| self.has_failed || age >= LATE_AFTER);
         // The followers get the records that wait for their upload well before one of them may be elected.
         let are_failing = age.is_some_and(|age| age >= node.fitness.timeout / 2);
-        let uploads = &broker.partitions.activity().uploads;
+        let uploads = &broker.partitions.store().uploads;
         uploads.are_failing.store(are_failing, Ordering::Relaxed);
         uploads.await_successor.store(are_failing && node.fitness.has_fit_peer(), Ordering::Relaxed);
         age

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use object_storage::wal::{Restore, RestoreError, Restored};
 use replicas::format::Format;
-use replicas::partition::Partition;
+use replicas::partition::{Diskless, Partition};
 use store::Faults;
 use tiering::rebuild::{Plan, Span, plan};
 use tiering::wal::{Directory, Key, Mark, ObjectId, Section, batches_in, decode_marks};
@@ -75,7 +75,7 @@ impl Contents {
     }
 
     fn plan(&self, replica: &Partition) -> Plan {
-        self.partitions.get(&replica.remote_key()).map(|it| plan(&it.0, &it.1, it.2)).unwrap_or_default()
+        self.partitions.get(&replica.key()).map(|it| plan(&it.0, &it.1, it.2)).unwrap_or_default()
     }
 
     fn check(&self, replica: &Partition) {
@@ -98,7 +98,9 @@ impl Contents {
         }
         // A deposed leader's objects may have been swept.
         if replica.leader_epoch() >= plan.highest_epoch {
-            for reference in replica.refer(committed, Some(&mut (1 << 30))).into_iter().flat_map(|it| it.0.references) {
+            for reference in
+                Diskless::of(replica).refer(committed, Some(&mut (1 << 30))).into_iter().flat_map(|it| it.0.references)
+            {
                 assert!(
                     self.objects.contains_key(&reference.object.to_string()),
                     "W3: {replica} refers to {reference:?}"
@@ -113,7 +115,7 @@ impl World {
         let contents = Contents::of(self);
         for id in self.shape.nodes() {
             let all = self.machine(id).node().map(|node| node.all_partitions()).unwrap_or_default();
-            all.into_iter().filter(|it| it.is_diskless()).for_each(|it| contents.check(&it));
+            all.into_iter().filter(|it| Diskless::of(it).is_on()).for_each(|it| contents.check(&it));
         }
     }
 

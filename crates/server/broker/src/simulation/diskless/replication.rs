@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use replicas::partition::Diskless;
 use store::Faults;
 use types::ErrorCode;
 
@@ -214,7 +215,9 @@ fn large_classic_log_is_tiered_when_it_becomes_diskless() {
     let mut world = diskless(&[]);
     (0..2).for_each(|_| world.write(A, &"x".repeat(600_000)));
     world.alter_topic(TOPIC, &[DISKLESS[0], ("vltava.diskless.direct", "always")]);
-    world.wait_for("W1: the log is not tiered", WAIT_MS, |it| it.replica(A).unwrap().stored_end().is_some());
+    world.wait_for("W1: the log is not tiered", WAIT_MS, |it| {
+        Diskless::of(&it.replica(A).unwrap()).stored_end().is_some()
+    });
     world.alter_topic(TOPIC, &[("vltava.diskless.direct", "never")]);
     world.run_for(100);
     assert!(world.timed_write("diskless") >= 100);
@@ -266,7 +269,7 @@ fn tiered_records_are_not_uploaded_again() {
     world.run_for(20_000);
     world.alter_topic(TOPIC, DISKLESS);
     world.run_for(2_000);
-    assert!(world.wal_objects().is_empty() && world.replica(A).unwrap().upload_lag().is_none());
+    assert!(world.wal_objects().is_empty() && Diskless::of(&world.replica(A).unwrap()).upload_lag().is_none());
     world.write(A, "second");
     world.check_bucket();
 }

@@ -134,7 +134,7 @@ fn compacted_segment_survives_an_unclean_election_of_the_catalog() {
             compact(world);
             let is_copying = |world: &World| {
                 let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
-                let key = world.replica(A).unwrap().remote_key();
+                let key = world.replica(A).unwrap().key();
                 let found =
                     remote.catalog.with(key, |all| all.all().any(|it| all.state(it.id) == Some(State::Copying)));
                 found.unwrap().unwrap()

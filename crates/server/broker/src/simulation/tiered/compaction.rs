@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use replicas::partition::Tiered;
 use runtime::Random;
 use store::Faults;
 use tiering::{Event, Segment};
@@ -91,7 +92,7 @@ fn tombstone_stays_while_an_older_segment_may_be_in_the_store() {
     let segment = Arc::new(Segment { id: Uuid::from_bytes([9; 16]), end: 100, epochs, ..Segment::default() });
     for (event, has_tombstone) in [(Event::CopyStarted, true), (Event::DeleteStarted, false)] {
         let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
-        let (id, events) = (world.replica(A).unwrap().remote_id(), [(segment.clone(), event)]);
+        let (id, events) = (Tiered::of(&world.replica(A).unwrap()).id(), [(segment.clone(), event)]);
         let node = world.executor.enter(world.machine(A).owner);
         tasks::spawn(async move {
             while remote.record(&id, NO_EPOCH, &events).await.is_err() {

@@ -81,7 +81,7 @@ impl Auditor {
                 assert_eq!(replica.log_start(), 0, "T4: the log start of {replica} on broker {}", node.id);
                 let Ok(epochs) = replica.log().epoch_starts() else { continue };
                 let history: Vec<_> = epochs.iter().map(|it| (it.epoch, it.start_offset)).collect();
-                let own = complete.iter().filter(|it| it.0 == replica.remote_key()).map(|it| it.1.clone());
+                let own = complete.iter().filter(|it| it.0 == replica.key()).map(|it| it.1.clone());
                 let end = Chain::new(own, &history, 0..replica.log_end()).covered_from(0);
                 let check = if replica.is_leader() { "T1" } else { "T2" };
                 assert!(

@@ -3,6 +3,7 @@
 use batch::{BatchBuilder, EndTransactionMarker};
 use bytes::Bytes;
 use object_storage::remote::{CATALOG_TOPIC, RemoteError};
+use replicas::partition::Tiered;
 use storage::Origin;
 use store::Faults;
 use tiering::{LOG_SUFFIX, Owner};
@@ -301,7 +302,7 @@ fn tiering_can_be_made_read_only_switched_off_and_switched_on_again() {
 fn follower_with_a_later_local_start_keeps_its_log_when_tiering_is_switched_off() {
     let mut world = start(&[A, B], TIERED);
     // As if the leader's segments ended later.
-    world.replica(A).unwrap().tier().rules.lock().local_retention_ms = -1;
+    Tiered::of(&world.replica(A).unwrap()).state().rules.lock().local_retention_ms = -1;
     write_segments(&mut world, &["a", "b", "c"]);
     world.wait_for("the segments stay", WAIT_MS, |world| world.replica(B).unwrap().local_start() == 2);
     configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]);

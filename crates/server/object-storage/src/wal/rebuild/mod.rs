@@ -9,6 +9,7 @@
 //! The file `vltava-rebuilding` lists the logs that are being written, so that a crash leaves none half rebuilt.
 
 mod recover;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -73,7 +74,7 @@ impl Rebuilds {
     }
 
     fn is_unfinished(&self, partition: &Partition) -> bool {
-        self.unfinished.lock().contains(&partition.remote_key())
+        self.unfinished.lock().contains(&partition.key())
     }
 
     /// Writes the file, with these further partitions.
@@ -87,7 +88,7 @@ impl Rebuilds {
 
     /// Lets the replica lead, unless the metadata has changed its role since.
     fn finish(&self, elected: &Elected) {
-        let (mut pending, key) = (self.pending.lock(), elected.partition.remote_key());
+        let (mut pending, key) = (self.pending.lock(), elected.partition.key());
         if pending
             .get(&key)
             .is_some_and(|(it, _)| it.epoch == elected.epoch && Arc::ptr_eq(&it.partition, &elected.partition))
@@ -107,7 +108,7 @@ impl Wal {
         if partition.log().is_tiered()
             && !(place.has_other_replicas || place.is_new || place.assigned.is_reserved())
             && !self.logs.directories.ids_where(false).contains(&place.assigned)
-            && let Err(error) = self.rebuilds.record(vec![partition.remote_key()])
+            && let Err(error) = self.rebuilds.record(vec![partition.key()])
         {
             tracing::error!(%partition, %error, "do not restart this broker before it has rebuilt the partition");
         }
@@ -115,7 +116,7 @@ impl Wal {
 
     /// Precedes every change of a replica's role.
     pub fn cancel_rebuild(&self, partition: &Partition) {
-        self.rebuilds.pending.lock().remove(&partition.remote_key());
+        self.rebuilds.pending.lock().remove(&partition.key());
     }
 
     /// Calls `lead` now, or when the replica has recovered what the bucket holds.
@@ -145,7 +146,7 @@ impl Wal {
         partition.become_follower(NO_NODE, epoch);
         let is_only_replica = registration.replicas.len() == 1;
         let elected = Elected { partition: partition.clone(), epoch, first_own_producer_id, is_only_replica };
-        self.rebuilds.pending.lock().insert(partition.remote_key(), (elected, lead));
+        self.rebuilds.pending.lock().insert(partition.key(), (elected, lead));
         self.rebuilds.changed.notify_one();
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replicas::partition::{AppendError, Partition};
+use replicas::partition::{AppendError, Partition, Tiered};
 use storage::{LogDirectory, StorageError};
 use store::ErrorKind;
 use tiering::rebuild::{Piece, Plan, continuation};
@@ -13,6 +13,7 @@ use tiering::wal::{Reference, batches_in};
 use types::{CONSUMER_OFFSETS, NO_EPOCH, Offset};
 
 use super::Elected;
+use super::writes::{append_recovered, finish_rebuild};
 use crate::wal::objects::{self, MAX_REQUESTS_IN_FLIGHT};
 use crate::wal::survey::{Inventory, span, survey};
 use crate::wal::{Failure, OWNER_LEASE, Wal};
@@ -45,7 +46,7 @@ impl Wal {
             results.extend(tasks::join_all(all).await);
         }
         while !logs.is_empty() {
-            let wanted: Vec<_> = logs.iter().map(|it| it.partition.remote_id()).collect();
+            let wanted: Vec<_> = logs.iter().map(|it| Tiered::of(&it.partition).id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
             for object in found.unreadable {
                 tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
@@ -78,8 +79,8 @@ impl Wal {
         self.blocking(move || {
             let Elected { partition, epoch, .. } = &elected;
             let batches = objects::encode_offsets(&records, *epoch, wal.logs.clock.now_ms()).map_err(Failure::Local)?;
-            partition.append_recovered(*epoch, &wal.directory_of(partition)?, 0, &batches)?;
-            partition.finish_rebuild(*epoch, (0, 0), |_| false)?;
+            append_recovered(partition, *epoch, &wal.directory_of(partition)?, 0, &batches)?;
+            finish_rebuild(partition, *epoch, (0, 0), &wal.logs.clock, |_| false)?;
             wal.rebuilds.finish(&elected);
             Ok(())
         })
@@ -92,7 +93,7 @@ impl Wal {
         let (directory, log_start) = (self.directory_of(&partition)?, recovery.plan.offsets.start);
         if let Some(offset) = recovery.replaced_from() {
             let (partition, directory) = (partition.clone(), directory.clone());
-            self.blocking(move || Ok(partition.append_recovered(epoch, &directory, offset, &Bytes::new())?)).await?;
+            self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, offset, &Bytes::new())?)).await?;
         }
         if let Some(last) = recovery.plan.last_segment.map(|it| &inventory.segments[it]) {
             self.remote.register(&inventory.id, &inventory.segments).await?;
@@ -100,7 +101,8 @@ impl Wal {
             let is_outdated = partition.log().latest_epoch().is_none_or(|own| own <= last_epoch);
             if partition.log_end() < last.end && is_outdated {
                 let (state, partition) = (self.remote.start_state(&inventory.id, last).await?, partition.clone());
-                self.blocking(move || Ok(partition.start_from(epoch, &directory, log_start, &state)?)).await?;
+                self.blocking(move || Ok(Tiered::of(&partition).start_from(epoch, &directory, log_start, &state)?))
+                    .await?;
             }
             if partition.log_end() >= last.end
                 && partition.epoch_before(last.end).map_err(AppendError::from)? == last_epoch
@@ -108,7 +110,8 @@ impl Wal {
                 recovery.tiered_end = last.end;
             }
         } else if partition.log_end() < log_start && partition.log_start() == partition.log_end() {
-            self.blocking(move || Ok(partition.append_recovered(epoch, &directory, log_start, &Bytes::new())?)).await?;
+            self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, log_start, &Bytes::new())?))
+                .await?;
         }
         Ok(recovery.choose_pieces().map_err(AppendError::from)?)
     }
@@ -143,7 +146,7 @@ impl Wal {
                     let (directory, records) =
                         (self.directory_of(&partition)?, batches_in(&body, piece.offsets.clone()));
                     self.blocking(move || {
-                        Ok(partition.append_recovered(epoch, &directory, piece.offsets.start, &records)?)
+                        Ok(append_recovered(&partition, epoch, &directory, piece.offsets.start, &records)?)
                     })
                     .await
                 }
@@ -174,7 +177,7 @@ impl Wal {
         gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
         gaps.extend((local.end < expected).then_some(local.end..expected));
         if !gaps.is_empty() {
-            let keep = objects::keep(partition.remote_key(), elected.epoch);
+            let keep = objects::keep(partition.key(), elected.epoch);
             self.store.put(&keep, Bytes::new()).await?;
             self.counts.gaps.add(gaps.len() as u64);
             tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
@@ -184,7 +187,7 @@ impl Wal {
         self.blocking(move || {
             let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
             if partition.log_end() > 0 {
-                let aborted_transactions = partition.finish_rebuild(*epoch, offsets, |it| {
+                let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |it| {
                     it.producer_id < *first_own_producer_id || it.transaction_start < Some(decided_end)
                 })?;
                 let (log_start, log_end) = (partition.log_start(), partition.log_end());

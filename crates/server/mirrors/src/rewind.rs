@@ -1,0 +1,94 @@
+//! The truncation of a failback. It removes acknowledged records that the new source does not have, so it saves them
+//! first, and truncates nothing if that copy is incomplete.
+
+use std::sync::Arc;
+
+use replicas::mirror_state::Rewind;
+use replicas::partition::{Mirrored, Partition};
+use storage::{LogDirectory, StorageError, Truncation};
+use types::{NO_NODE, Offset};
+
+/// Has this replica still to truncate or to save records for the current failback?
+pub(super) fn awaits_rewind(partition: &Partition) -> bool {
+    Mirrored::of(partition).with(|state| state.awaits_rewind(partition.number())) == Some(true)
+}
+
+/// Truncates for a failback, if one is in progress. Every replica does that by itself, before it takes its role in the
+/// new leader epoch.
+pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
+    let mirrored = Mirrored::of(partition);
+    let Some(Rewind { common_end, target }) = mirrored.with(|state| state.rewind(partition.number())).flatten() else {
+        return;
+    };
+    partition.log().write_queued();
+    // An earlier attempt may have ended between the truncation and the copy of a split transaction.
+    let is_unfinished = common_end > 0 && partition.log_end() == common_end && awaits_rewind(partition);
+    if partition.log_end() > target {
+        // A log is never truncated during a term.
+        partition.become_follower(NO_NODE, partition.leader_epoch());
+    } else if !is_unfinished {
+        mirrored.with(|state| state.set_rewound(true));
+        return;
+    }
+    let _gate = partition.lock_write_gate();
+    let is_done = save_and_truncate(partition, directory, common_end, target).unwrap_or_else(|error| {
+        tracing::error!(%partition, %error, "cannot truncate for a failback; restart the broker to try again");
+        false
+    });
+    debug_assert!(!is_done || partition.log_end() <= common_end.max(partition.log_start()));
+    mirrored.with(|state| state.set_rewound(is_done));
+}
+
+/// Returns false if a copy is incomplete.
+fn save_and_truncate(
+    partition: &Partition,
+    directory: &Arc<LogDirectory>,
+    common_end: Offset,
+    target: Offset,
+) -> Result<bool, StorageError> {
+    if partition.log_end() > common_end {
+        if !save_from(partition, directory, common_end)? {
+            return Ok(false);
+        }
+        truncate_for_failback(partition, directory, common_end)?;
+    }
+    // These transactions have lost their markers, and the new source has aborted them.
+    let cut = partition.log().active_producers()?.into_iter().filter_map(|it| it.transaction_start).min();
+    let is_saved = save_from(partition, directory, cut.unwrap_or(common_end))?;
+    if is_saved && target < common_end {
+        if partition.log_start() < partition.log_end() {
+            // The source has these records too, so an incomplete copy is enough.
+            directory.keep_copy(partition.log(), partition.log_start(), Truncation::Refetched)?;
+        }
+        truncate_for_failback(partition, directory, target)?;
+    }
+    Ok(is_saved)
+}
+
+/// Returns false if the copy is incomplete.
+fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offset) -> Result<bool, StorageError> {
+    let (from, log_end) = (offset.max(partition.log_start()), partition.log_end());
+    if from < log_end {
+        let (copy, omitted_bytes) = directory.keep_copy(partition.log(), from, Truncation::Committed)?;
+        if omitted_bytes > 0 {
+            tracing::error!(%partition, copy = %copy.display(), omitted_bytes,
+                "cannot save the records that a failback would truncate: delete the incomplete copy, free disk \
+                 space or raise vltava.log.truncated.max.bytes, and restart the broker");
+            return Ok(false);
+        }
+        tracing::warn!(%partition, from, log_end, copy = %copy.display(),
+            "truncating for a failback; read the copy with `vltava log dump`, then delete it");
+    }
+    Ok(true)
+}
+
+fn truncate_for_failback(
+    partition: &Partition,
+    directory: &Arc<LogDirectory>,
+    target: Offset,
+) -> Result<(), StorageError> {
+    let truncated = partition.log().truncate_to(target);
+    partition.note_truncation(directory);
+    partition.log().record_end();
+    truncated.and(partition.checkpoint_truncation())
+}

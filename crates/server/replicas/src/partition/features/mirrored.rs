@@ -1,0 +1,183 @@
+//! Joins a replica's `MirrorState` with its log: the topic's phase, and the markers that end a copy.
+//!
+//! The producer ids of two clusters collide, and the source's open transactions would never end here. So before the
+//! first local batch, a leader aborts those transactions and appends a marker at which every replica forgets the
+//! source's producers.
+
+use std::sync::Arc;
+
+use batch::{BatchBuilder, EndTransactionMarker, Header, ValidatedBatch};
+use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use storage::{Append, LogOptions, Origin, RESET_PRODUCER_ID};
+use types::{LeaderEpoch, Offset};
+
+use crate::mirror_state::{Access, MirrorState, offset_in};
+use crate::partition::{AppendError, Partition, Precedence, Unacknowledged};
+
+/// A replica as a mirror sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Mirrored<'p>(&'p Partition);
+
+impl<'p> Mirrored<'p> {
+    #[inline]
+    pub fn of(partition: &'p Partition) -> Mirrored<'p> {
+        Mirrored(partition)
+    }
+
+    /// Locks the state. Returns `None` if the topic has had no mirror since the replica was opened.
+    #[inline]
+    pub fn with<T>(self, work: impl FnOnce(&mut MirrorState) -> T) -> Option<T> {
+        self.0.features.mirror.get().map(|state| work(&mut state.lock()))
+    }
+
+    /// Sets an optional part of the state. `None` creates no state.
+    fn set<T>(self, value: Option<T>, set: fn(&mut MirrorState, Option<T>)) {
+        if value.is_some() {
+            self.0.features.mirror.get_or_init(Box::default);
+        }
+        self.with(|state| set(state, value));
+    }
+
+    /// Makes the replica a read-only copy, or writable with `None` or a stopped topic.
+    pub fn set_topic(self, topic: Option<MirroredTopic>) {
+        let read_only = topic.as_ref().filter(|it| it.state() != TopicState::Stopped);
+        if self.read_only_topic().as_ref() == read_only {
+            // No writer is affected, so the publisher need not wait for one.
+            return self.set(topic, MirrorState::set_topic);
+        }
+        let gate = self.0.write_gate.lock();
+        self.set(topic, MirrorState::set_topic);
+        let has_grown = self.0.is_leader() && self.seal_if_missed(self.0.leader_epoch());
+        drop(gate);
+        if has_grown {
+            self.0.log_has_grown(&Precedence::default());
+        }
+    }
+
+    /// Applies the source's retention limits.
+    pub fn set_retention(self, limits: Option<Arc<LogOptions>>) {
+        self.set(limits, MirrorState::set_retention);
+    }
+
+    /// See [`MirrorState::copied_retention`].
+    pub fn copied_retention(self) -> Option<(Arc<LogOptions>, Offset)> {
+        self.with(|state| state.copied_retention(self.0.log_start()))?
+    }
+
+    fn read_only_topic(self) -> Option<MirroredTopic> {
+        self.with(|state| state.read_only_topic().cloned())?
+    }
+
+    /// Rejects the appends of producers and coordinators to a mirrored topic.
+    #[inline]
+    pub(super) fn check_writable(self, is_marker: bool) -> Result<(), AppendError> {
+        let read_only = self.with(|state| match state.access() {
+            Access::Writable => Ok(None),
+            Access::ReadOnly(topic) => Ok(Some(topic.clone())),
+            Access::Unsealed => Err(AppendError::NotLeader),
+        });
+        match read_only.transpose()?.flatten() {
+            Some(topic) if !(is_marker && self.has_local_transaction(&topic)) => {
+                Err(AppendError::Mirrored(topic.mirror().into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A transaction that wrote while the existing topic joined a mirror must end as its coordinator decides.
+    fn has_local_transaction(self, topic: &MirroredTopic) -> bool {
+        let common_end = || self.own_offset(topic, key::COMMON_ENDS);
+        topic.text(key::REMOVES) == "nothing"
+            && self.0.producers().iter().any(|it| it.transaction_start >= Some(common_end()))
+    }
+
+    fn own_offset(self, topic: &MirroredTopic, key: &str) -> Offset {
+        offset_in(topic, key, self.0.number()).unwrap_or(0)
+    }
+
+    /// Ends the copy with the final markers. A repetition adds nothing. Returns the offset after the last mirrored
+    /// record, and what must be committed.
+    pub fn seal(self) -> Result<(Offset, Unacknowledged), AppendError> {
+        let partition = self.0;
+        let gate = partition.write_gate.lock();
+        let (term, epoch) = partition.term_to_append(None, true)?;
+        let topic =
+            self.read_only_topic().filter(|it| it.state() == TopicState::Stopping && !self.has_local_transaction(it));
+        let local_start = self.start_of_local_batches(&topic.ok_or(AppendError::NotLeader)?)?;
+        let common_end = local_start.unwrap_or_else(|| partition.log_end());
+        let is_sealed =
+            local_start.is_some() && self.last_header().is_some_and(|it| it.producer_id() == RESET_PRODUCER_ID);
+        let written = if is_sealed || partition.log_end() == 0 { Ok(()) } else { self.append_final_markers(epoch) };
+        let end = partition.log_end();
+        debug_assert!(common_end <= end);
+        drop(gate);
+        partition.log_has_grown(&Precedence::default());
+        let needs_disk = partition.awaits_disk(true, partition.context.clock.now_ms());
+        written.map(|()| (common_end, Unacknowledged { term, end, needs_isr: true, needs_disk }))
+    }
+
+    /// A replica that missed the switch can win an unclean election. It then appends the final markers before any other
+    /// batch. The caller holds the write gate. Returns true if the log may have grown.
+    pub(super) fn seal_if_missed(self, epoch: LeaderEpoch) -> bool {
+        let sealed = match self.with(|state| state.stopped_topic().cloned()).flatten() {
+            Some(topic) => match self.lacks_final_markers(&topic) {
+                Ok(true) => self.append_final_markers(epoch).map(|()| true),
+                other => other,
+            },
+            None => Ok(false),
+        };
+        self.with(|state| state.set_unsealed(sealed.is_err()));
+        sealed.unwrap_or_else(|error| {
+            tracing::error!(partition = %self.0, %error,
+                "cannot append the final markers of a mirror, so writes are rejected; restart the broker to try again");
+            true
+        })
+    }
+
+    fn lacks_final_markers(self, topic: &MirroredTopic) -> Result<bool, AppendError> {
+        let end = self.0.log_end();
+        if end == 0 || self.0.log.latest_epoch().is_some_and(|latest| latest < topic.first_local_epoch()) {
+            return Ok(end > 0);
+        }
+        if end > self.own_offset(topic, key::COMMON_ENDS) + self.own_offset(topic, key::ABORTED) {
+            return Ok(false);
+        }
+        // The log may end among the abort markers.
+        let local_start = self.start_of_local_batches(topic)?.unwrap_or(end);
+        let is_abort = |it: Header| it.is_control() && it.producer_id() != RESET_PRODUCER_ID;
+        Ok((local_start..end).all(|offset| self.header_before(offset + 1).is_some_and(is_abort)))
+    }
+
+    /// The offset of the first batch that this cluster has written, if there is one.
+    fn start_of_local_batches(self, topic: &MirroredTopic) -> Result<Option<Offset>, AppendError> {
+        let first_local = topic.first_local_epoch();
+        Ok(self.0.log.epoch_starts()?.into_iter().find(|it| it.epoch >= first_local).map(|it| it.start_offset))
+    }
+
+    fn append_final_markers(self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
+        let partition = self.0;
+        partition.checkpoint_truncation()?;
+        let open = partition.log.active_producers()?.into_iter().filter(|it| it.transaction_start.is_some());
+        let producers = open.map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
+        for (id, epoch, coordinator_epoch) in producers.chain([(RESET_PRODUCER_ID, 0, 0)]) {
+            let marker = EndTransactionMarker { committed: false, coordinator_epoch };
+            let bytes = BatchBuilder::end_transaction(id, epoch, partition.context.clock.now_ms(), marker).build()?;
+            let batch = ValidatedBatch::trusted(&bytes)?;
+            partition.log.append(Append { batch, leader_epoch, origin: Origin::Replication, guard: None })?;
+        }
+        Ok(())
+    }
+
+    /// The header of the last batch, if it is on this disk.
+    pub fn last_header(self) -> Option<Header> {
+        self.header_before(self.0.log_end())
+    }
+
+    fn header_before(self, end: Offset) -> Option<Header> {
+        if end <= self.0.log_start() || self.0.log.size() == 0 {
+            return None;
+        }
+        let bytes = self.0.read_own(end - 1, 1).ok()??.read().ok()?;
+        Header::parse_stored(&bytes).ok().filter(|header| header.next_offset() == end)
+    }
+}
