@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::ContextKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use runtime::heap;
 use serde_json::json;
@@ -31,6 +32,7 @@ enum Command {
     Consume(commands::stdio::consume::Consume),
     Topics(commands::topics::Topics),
     Groups(commands::groups::Groups),
+    #[cfg(feature = "registry")]
     Schemas(commands::schemas::Schemas),
     Configs(commands::configs::Configs),
     Cluster(commands::cluster::Cluster),
@@ -46,9 +48,11 @@ enum Command {
     Users(commands::users::Users),
     Quotas(commands::quotas::Quotas),
     Tokens(commands::tokens::Tokens),
+    #[cfg(feature = "connect")]
     Connect(node::worker::Connect),
     Profile(commands::profile::Profile),
     Certs(commands::certs::Certs),
+    #[cfg(feature = "registry")]
     Registry(node::registry::Registry),
     Store(node::store_check::Store),
     Log(commands::log::Log),
@@ -63,8 +67,10 @@ fn main() -> ExitCode {
     }
     // Looked for in the words, so that it holds for a verb that is called wrongly as well.
     let as_json = words.iter().any(|word| word == "--json");
-    let command = match arguments(words) {
+    let report = if as_json { Failure::report_as_json } else { Failure::report };
+    let command = match arguments(words.clone()) {
         Ok(arguments) => arguments.command,
+        Err(error) if let Some(failure) = missing_feature(&words, &error) => return report(failure),
         Err(error) if as_json && error.use_stderr() => {
             terminal::tell(&format!("{}\n", json!({ "error": summary(&error) })));
             error.exit()
@@ -80,6 +86,7 @@ fn main() -> ExitCode {
         Command::Consume(command) => command.run(),
         Command::Topics(command) => command.run(),
         Command::Groups(command) => command.run(),
+        #[cfg(feature = "registry")]
         Command::Schemas(command) => command.run(),
         Command::Configs(command) => command.run(),
         Command::Cluster(command) => command.run(),
@@ -94,16 +101,17 @@ fn main() -> ExitCode {
         Command::Users(command) => command.run(),
         Command::Quotas(command) => command.run(),
         Command::Tokens(command) => command.run(),
+        #[cfg(feature = "connect")]
         Command::Connect(command) => command.run(),
         Command::Profile(command) => command.run(),
         Command::Certs(command) => command.run(),
+        #[cfg(feature = "registry")]
         Command::Registry(command) => command.run(),
         Command::Store(command) => command.run(),
         Command::Log(command) => command.run(),
         Command::Bench(command) => command.run(),
         Command::Completion(command) => command.run(command_line().subcommands(kafka_tools::commands())),
     };
-    let report = if as_json { Failure::report_as_json } else { Failure::report };
     result.unwrap_or_else(report)
 }
 
@@ -121,6 +129,18 @@ fn arguments(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
     command_line().try_get_matches_from(words).and_then(|matches| Arguments::from_arg_matches(&matches))
 }
 
+/// The error for a subcommand that is unknown because this build lacks its Cargo feature.
+fn missing_feature(words: &[OsString], error: &clap::Error) -> Option<Failure> {
+    let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let feature = match unknown.as_str() {
+        "connect" if !cfg!(feature = "connect") => "connect",
+        "registry" | "schemas" if !cfg!(feature = "registry") => "registry",
+        _ => return None,
+    };
+    let first = words.iter().skip(1).find(|word| *word != "help")?;
+    (*first == *unknown).then(|| Failure::missing_feature(format!("`vltava {unknown}`"), feature))
+}
+
 /// What is wrong with the arguments, without the advice that follows.
 fn summary(error: &clap::Error) -> String {
     let text = error.to_string();
@@ -128,7 +148,8 @@ fn summary(error: &clap::Error) -> String {
     first.strip_prefix("error: ").unwrap_or(first).to_owned()
 }
 
-#[cfg(test)]
+// The examples use the flags and subcommands of these features.
+#[cfg(all(test, feature = "connect", feature = "registry"))]
 mod tests {
     use super::*;
 

@@ -19,6 +19,7 @@ pub mod partitions;
 pub mod profile;
 pub mod quorum;
 pub mod quotas;
+#[cfg(feature = "registry")]
 pub mod schemas;
 pub mod stdio;
 pub mod tokens;

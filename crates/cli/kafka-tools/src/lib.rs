@@ -9,7 +9,9 @@ mod broker_api_versions;
 mod client_metrics;
 mod cluster;
 mod configs;
+#[cfg_attr(not(feature = "connect"), path = "connect/absent.rs")]
 mod connect;
+#[cfg(feature = "connect")]
 mod connect_internal_topics;
 mod console_consumer;
 mod console_producer;
@@ -61,9 +63,9 @@ pub(crate) struct Tool {
 
 /// Declares the tools: a row gives the name and the type that has the flags and a `run`.
 macro_rules! tools {
-    ($($name:literal $type:ty,)*) => {
+    ($($(#[$condition:meta])? $name:literal $type:ty,)*) => {
         /// Every tool.
-        const TOOLS: &[Tool] = &[$(Tool {
+        const TOOLS: &[Tool] = &[$($(#[$condition])? Tool {
             name: $name,
             command: || arguments::command::<$type>($name),
             run: |words| match arguments::read::<$type>($name, words) {
@@ -75,6 +77,7 @@ macro_rules! tools {
 }
 
 tools! {
+    #[cfg(feature = "connect")]
     "connect-internal-topics" connect_internal_topics::ConnectInternalTopics,
     "kafka-acls" acls::Acls,
     "kafka-broker-api-versions" broker_api_versions::BrokerApiVersions,
@@ -157,7 +160,7 @@ mod tests {
 
     #[test]
     fn every_flag_of_kafkas_tools_is_there() {
-        for line in FLAGS.lines() {
+        for line in FLAGS.lines().filter(|line| cfg!(feature = "connect") || !line.starts_with("connect-")) {
             let (path, flags) = line.split_once(": ").expect("a tool and its flags");
             let mut names = path.split(' ');
             let mut command = (tool(names.next().expect("a name")).expect(path).command)();

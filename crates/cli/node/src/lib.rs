@@ -3,9 +3,13 @@
 
 pub mod dev;
 pub mod format;
+#[cfg(feature = "registry")]
 pub mod registry;
 pub mod restore;
 pub mod serve;
+// Connect and the console each read fields of `Service` that no other service needs.
+#[cfg_attr(not(all(feature = "connect", feature = "console")), allow(dead_code))]
 mod service;
 pub mod store_check;
+#[cfg(feature = "connect")]
 pub mod worker;

@@ -7,17 +7,12 @@ use std::time::Duration;
 
 use ::registry::RegistryConfig;
 use clap::{Args, Subcommand};
-use config::{SecurityProtocol, Settings};
 use observe::Loggers;
 use terminal::exit::Failure;
 use terminal::{config_file, pairs};
 
 use crate::service::{Listening, READY_LINE, Service, StopSignals};
 
-/// The key that turns on the registry inside a node.
-pub(crate) const LISTENER_KEY: &str = "vltava.registry.listener";
-/// Where a node without a configuration file and a development cluster serve the registry.
-pub(crate) const DEFAULT_PORT: u16 = 8081;
 /// The most threads that serve requests. Schemas are parsed on others.
 const MAX_THREADS: usize = 8;
 
@@ -90,14 +85,6 @@ async fn serve_alone(config: RegistryConfig) -> Result<(), Failure> {
     terminal::note("stopping…");
     registry.stop().await;
     Ok(())
-}
-
-/// Whether a node without a configuration file runs a registry. With a secured listener it would need credentials.
-pub(crate) fn is_on_by_default(settings: &Settings) -> bool {
-    let listeners = settings.listeners();
-    let first = listeners.all.iter().find(|listener| !listeners.is_controller(&listener.name));
-    settings.explicit(LISTENER_KEY).is_none()
-        && first.is_some_and(|listener| listener.security_protocol == SecurityProtocol::Plaintext)
 }
 
 /// Runs the registry inside a node. It connects to the node when it gets its first request.

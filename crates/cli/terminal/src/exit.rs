@@ -42,6 +42,14 @@ impl Failure {
         Failure { code: WRONG_USE, ..Failure::new(message) }
     }
 
+    /// `what` needs a Cargo feature that this binary was built without.
+    pub fn missing_feature(what: impl Display, feature: &str) -> Failure {
+        Failure::new(format!(
+            "{what} needs the Cargo feature `{feature}`, which this build lacks; build Vltava with `cargo build \
+             --release --features {feature}`"
+        ))
+    }
+
     /// The same, with what it is about in front.
     pub fn about(self, what: impl Display) -> Failure {
         let messages = self.messages.iter().map(|message| format!("{what}: {message}"));

@@ -17,13 +17,12 @@ use vltava_client::{
     Admin, AdminError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, ShareRecord,
 };
 
-use super::decoding::Decoding;
 use super::produce::PROGRESS;
 use super::reading::{self, Ends};
+use super::registry::{Decoding, Registry};
 use super::sharing::Acknowledgement;
 use super::template::Template;
 use super::{json, last};
-use crate::schemas::connection::Registry;
 
 /// Consume records from topics.
 #[derive(Debug, Args)]

@@ -7,22 +7,19 @@
 //! Bytes that are no text are an object with the only field `base64`. Headers may also be written as an object of names and values.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::text::excerpt;
-use formats::Writer;
-use formats::wire::SchemaId;
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str, json};
 use vltava_client::{ConsumerRecord, Header};
 
-use super::decoding::{Decoded, PARTS};
 use super::line_format::{Headers, Outgoing};
+use super::registry::{Decoded, Encoding};
 
 /// An object with its values as they were written: read and written again, numbers would lose digits and fields their order.
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
+pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record that was read.
 fn of_record(record: &ConsumerRecord) -> Value {
@@ -49,21 +46,8 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
     if let Some(count) = delivery_count {
         fields["delivery_count"] = count.into();
     }
-    for (name, part) in PARTS.into_iter().zip(parts) {
-        let id = match &part.outcome {
-            None => continue,
-            Some(Err(error)) => {
-                fields[format!("{name}_error")] = error.to_string().into();
-                continue;
-            }
-            Some(Ok(SchemaId::Id(id))) => json!(id),
-            Some(Ok(SchemaId::Guid(guid))) => json!(guid.to_string()),
-        };
-        if let Some(message) = part.codec.as_ref().and_then(|codec| codec.message()) {
-            fields[format!("{name}_message")] = message.full_name().into();
-        }
-        fields.as_object_mut().and_then(|fields| fields.remove(name));
-        embedded += &format!(r#","{name}":{},"{name}_schema_id":{id}"#, String::from_utf8_lossy(&part.json));
+    for (name, part) in ["key", "value"].into_iter().zip(parts) {
+        part.embed(name, &mut fields, &mut embedded);
     }
     let mut line = fields.to_string();
     line.insert_str(line.len() - 1, &embedded);
@@ -80,21 +64,21 @@ fn of_bytes(bytes: Option<&[u8]>) -> Value {
 
 /// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
 /// A key or a value that has a schema stays JSON text.
-pub(super) fn to_record(line: &[u8], [key_writer, value_writer]: &[Option<Writer>; 2]) -> Result<Outgoing, String> {
+pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<Outgoing, String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
     let mut record = Outgoing::default();
     for (name, &value) in &fields {
         let number = || from_str::<Option<i64>>(value.get()).map_err(|_| format!("{name} must be a number"));
         match name.as_str() {
-            "key_schema_id" if key_writer.is_some() => {}
-            "value_schema_id" if value_writer.is_some() => {}
+            "key_schema_id" if encoding.encodes("key") => {}
+            "value_schema_id" if encoding.encodes("value") => {}
             "key_schema_id" | "value_schema_id" => {
                 let flag = if name.starts_with("key") { "--key-subject" } else { "--subject" };
                 return Err(format!("the record was decoded; encode it with {flag}, or copy it with `consume --raw`"));
             }
-            "key" => record.key = to_part(&fields, name, value, key_writer.as_ref())?,
-            "value" => record.value = to_part(&fields, name, value, value_writer.as_ref())?,
+            "key" => record.key = encoding.to_part(&fields, name, value)?,
+            "value" => record.value = encoding.to_part(&fields, name, value)?,
             "key_error" | "value_error" | "key_message" | "value_message" => {}
             "partition" => {
                 record.partition = number()?.map(i32::try_from).transpose().map_err(|_| "partition is too large")?
@@ -117,41 +101,7 @@ pub(super) fn to_record(line: &[u8], [key_writer, value_writer]: &[Option<Writer
     Ok(record)
 }
 
-/// The key or the value. With a writer it is JSON text, which must keep its meaning under the writer's schema.
-fn to_part(
-    fields: &Fields<'_>,
-    part: &str,
-    value: &RawValue,
-    writer: Option<&Writer>,
-) -> Result<Option<Vec<u8>>, String> {
-    static OTHER_SCHEMA: Once = Once::new();
-    let Some(writer) = writer else { return to_bytes(value) };
-    let (error, message, id, flag) = match part {
-        "key" => ("key_error", "key_message", "key_schema_id", "--key-message"),
-        _ => ("value_error", "value_message", "value_schema_id", "--message"),
-    };
-    if fields.contains_key(error) {
-        return Err(format!("the {part} was not decoded, so it cannot be encoded; copy it with `consume --raw`"));
-    }
-    if let (Some(read), Some(written)) = (text_of(fields, message), writer.codec().message())
-        && read != written.full_name()
-        // The writer follows a value that names its message.
-        && !value.get().starts_with(r#"{"@type":"#)
-    {
-        let (read, written) = (excerpt(read), written.full_name());
-        return Err(format!("the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"));
-    }
-    let id = fields.get(id);
-    if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(|id| SchemaId::Id(*id) != writer.id()) {
-        OTHER_SCHEMA.call_once(|| {
-            terminal::warn(&format!("a {part} of schema id {id} is encoded with the schema of {}", writer.id()));
-        });
-    }
-    // A null with a schema id was an encoded null, not a tombstone.
-    Ok((id.is_some() || value.get() != "null").then(|| value.get().into()))
-}
-
-fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
+pub(super) fn to_bytes(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
     if value.get().starts_with('"') || value.get() == "null" {
         let text: Option<String> = from_str(value.get()).map_err(|error| format!("expected a string: {error}"))?;
         return Ok(text.map(String::into_bytes));
@@ -170,7 +120,7 @@ fn encoded(value: &RawValue) -> Option<String> {
     text_of(&fields, "base64").filter(|_| fields.len() == 1)
 }
 
-fn text_of(fields: &Fields<'_>, name: &str) -> Option<String> {
+pub(super) fn text_of(fields: &Fields<'_>, name: &str) -> Option<String> {
     from_str(fields.get(name)?.get()).ok()
 }
 
@@ -198,7 +148,7 @@ mod tests {
     use super::*;
 
     fn to_record(line: &[u8]) -> Result<Outgoing, String> {
-        super::to_record(line, &[None, None])
+        super::to_record(line, &Encoding::default())
     }
 
     #[test]

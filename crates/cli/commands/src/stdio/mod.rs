@@ -5,7 +5,7 @@
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
 //! | How is a record written as JSON, and read from it? | `json.rs` |
-//! | How are Avro, Protobuf and JSON Schema read and written? | `decoding.rs`, `encoding.rs` |
+//! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
 //! | When is a record of a share group acknowledged? | `sharing.rs` |
@@ -13,14 +13,14 @@
 //! | What do the words of `--format` mean? | `template.rs` |
 
 pub mod consume;
-mod decoding;
-mod encoding;
 mod json;
 mod last;
 pub mod line_format;
 pub mod lines;
 pub mod produce;
 pub mod reading;
+#[cfg_attr(not(feature = "registry"), path = "registry/absent.rs")]
+mod registry;
 pub mod sending;
 pub mod sharing;
 pub mod template;

@@ -16,13 +16,12 @@ use terminal::parse;
 use terminal::stop::Stop;
 use vltava_client::ProducerConfig;
 
-use super::encoding::{Encoding, SchemaFlags};
 use super::json;
 use super::line_format::{LineFormat, Outgoing};
 use super::lines::{self, Line, Source};
+use super::registry::{Encoding, Registry, SchemaFlags};
 use super::sending::Sending;
 use super::template::unescaped;
-use crate::schemas::connection::Registry;
 
 /// So often the progress is shown, in records.
 pub(super) const PROGRESS: u64 = 10_000;
@@ -167,7 +166,7 @@ impl Produce {
             (false, true) => Source::Whole(self.files.clone()),
             (false, false) => Source::Files(self.files.clone()),
         };
-        let is_json = self.json_lines || encoding.0[1].is_some();
+        let is_json = self.json_lines || encoding.encodes("value");
         let content = if is_json { Content::Text } else { Content::Bytes };
         // `consume` prints a tombstone as a blank line.
         let blank_warning = (!self.json_lines)
@@ -197,7 +196,7 @@ impl Produce {
         let (number, file) = (line.number, self.files.get(line.file).filter(|_| self.files.len() > 1));
         let record = match (self.whole_files, self.json_lines) {
             (true, _) => Ok(Outgoing { value: Some(line.bytes), ..Outgoing::default() }),
-            (false, true) => json::to_record(&line.bytes, &encoding.0).map_err(|why| format!("line {number}: {why}")),
+            (false, true) => json::to_record(&line.bytes, encoding).map_err(|why| format!("line {number}: {why}")),
             (false, false) => format.record(&line.bytes, number),
         };
         let encode = |record| encoding.apply(self.completed(record)).map_err(|why| format!("line {number}: {why}"));

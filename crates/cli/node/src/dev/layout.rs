@@ -19,8 +19,7 @@ use terminal::exit::Failure;
 use terminal::{config_file, pairs};
 use types::{NodeId, Uuid};
 
-use crate::registry;
-use crate::serve::console;
+use crate::serve::services::{self, CONSOLE_KEY, CONSOLE_PORT, REGISTRY_KEY, REGISTRY_PORT};
 
 pub(super) const DEFAULT_PORT: u16 = 9092;
 /// Every node is a voter, and a larger quorum only commits more slowly.
@@ -32,7 +31,7 @@ const CONTROLLER_OFFSET: u16 = 100;
 /// Gives the first node the default metrics port, 9644.
 const METRICS_OFFSET: u16 = 552;
 /// A node's console port is this much lower than its client port, which gives the first node the default one.
-const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - console::DEFAULT_PORT;
+const CONSOLE_DISTANCE: u16 = DEFAULT_PORT - CONSOLE_PORT;
 const CLUSTER_FILE: &str = "cluster.properties";
 
 /// Keys that `--set` rejects because they contradict the layout, besides those of [`Layout::identity`].
@@ -95,10 +94,10 @@ impl Layout {
 
     /// Gives the first node a Schema Registry on the default port, if that is free.
     pub(super) async fn add_registry(&mut self) {
-        if self.set.iter().any(|(key, _)| key == registry::LISTENER_KEY) {
+        if !services::is_built("registry") || self.set.iter().any(|(key, _)| key == REGISTRY_KEY) {
             return;
         }
-        let port = registry::DEFAULT_PORT;
+        let port = REGISTRY_PORT;
         match Port::open("localhost", port, 1).await {
             Ok(_) => self.registry = Some(format!("localhost:{port}")),
             Err(error) => terminal::warn(&format!("the cluster runs without a Schema Registry: port {port}: {error}")),
@@ -107,7 +106,7 @@ impl Layout {
 
     /// Gives each node a console, if its port is free.
     pub(super) async fn add_consoles(&mut self) {
-        if self.set.iter().any(|(key, _)| key == console::LISTENER_KEY) {
+        if !services::is_built("console") || self.set.iter().any(|(key, _)| key == CONSOLE_KEY) {
             return;
         }
         for id in self.ids() {
@@ -164,6 +163,7 @@ impl Layout {
         }
         let pairs: Vec<String> = self.properties(id).iter().map(|(key, value)| format!("{key}={value}")).collect();
         let (settings, warnings) = config_file::load(None, &pairs)?;
+        services::check_features(&settings)?;
         let of_user = warnings.iter().filter(|warning| id == 1 && self.set.iter().any(|(key, _)| key == warning.key()));
         of_user.for_each(|warning| terminal::warn(&warning.to_string()));
         Ok(settings)
@@ -189,10 +189,10 @@ impl Layout {
         self.identity(id).iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
         defaults.iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
-            pairs::set(&mut pairs, registry::LISTENER_KEY, address);
+            pairs::set(&mut pairs, REGISTRY_KEY, address);
         }
         if let Some(address) = self.consoles.get(&id) {
-            pairs::set(&mut pairs, console::LISTENER_KEY, address);
+            pairs::set(&mut pairs, CONSOLE_KEY, address);
             self.registry_url().inspect(|url| pairs::set(&mut pairs, "vltava.console.registry.url", url));
         }
         self.set.iter().for_each(|(key, value)| pairs::set(&mut pairs, key, value));

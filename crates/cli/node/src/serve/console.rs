@@ -11,11 +11,6 @@ use vltava_http::Listener;
 
 use crate::service::{Listening, Service};
 
-/// The key that turns on the console.
-pub(crate) const LISTENER_KEY: &str = "vltava.console.listener";
-/// Where a node without a configuration file serves the console.
-pub(crate) const DEFAULT_PORT: u16 = 9080;
-
 const TRUST_KEYS: [&str; 4] =
     ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
 
@@ -28,11 +23,6 @@ const TOPIC_KEYS: [&str; 4] = [
 ];
 
 type Pairs = Vec<(String, String)>;
-
-/// Whether a node without a configuration file runs the console.
-pub(super) fn is_on_by_default(settings: &Settings) -> bool {
-    settings.explicit(LISTENER_KEY).is_none() && settings.is_broker()
-}
 
 /// Runs the console. It connects to the node when it gets its first request.
 pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>> {

@@ -1,11 +1,12 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod check;
-pub(crate) mod console;
+#[cfg(feature = "console")]
+mod console;
 mod environment;
 mod parent;
 mod roles;
-mod services;
+pub(crate) mod services;
 mod start_page;
 
 use std::path::PathBuf;
@@ -19,7 +20,6 @@ use observe::Loggers;
 use terminal::config_file;
 use terminal::exit::Failure;
 
-use crate::registry;
 use crate::service::StopSignals;
 pub(crate) use environment::{keys_of_environment, load as load_environment};
 
@@ -84,11 +84,7 @@ impl Serve {
         }
         let (mut settings, mut warnings) = config_file::load(self.file.as_deref(), &self.set)?;
         if self.file.is_none() {
-            let services = [
-                (registry::is_on_by_default(&settings), registry::LISTENER_KEY, registry::DEFAULT_PORT),
-                (console::is_on_by_default(&settings), console::LISTENER_KEY, console::DEFAULT_PORT),
-            ];
-            let defaults = services.iter().filter(|it| it.0).map(|(_, key, port)| format!("{key}=localhost:{port}"));
+            let defaults = services::default_listeners(&settings);
             (settings, _) = config_file::load(None, &self.set.iter().cloned().chain(defaults).collect::<Vec<_>>())?;
         }
         warnings.extend(environment::ignored(&settings));
@@ -99,6 +95,7 @@ impl Serve {
     pub fn run(self) -> Result<ExitCode, Failure> {
         let (options, mut warnings) = self.options()?;
         let settings = options.settings.clone();
+        services::check_features(&settings)?;
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         if self.check {

@@ -1,24 +1,28 @@
 //! Encodes JSON keys and values in the Schema Registry's wire format, for `vltava produce`.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, Once, PoisonError};
 
 use clap::Args;
+use config::text::excerpt;
 use formats::client::ResolvedSchema;
 use formats::data::Losses;
 use formats::schema::SchemaType;
+use formats::wire::SchemaId;
 use formats::{Codec, Encoder, EncoderOptions, Selection, SubjectStrategy, Writer};
+use serde_json::value::RawValue;
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 
 use super::decoding::{ID_HEADERS, PARTS};
-use super::line_format::Outgoing;
 use crate::schemas::{connection, file};
+use crate::stdio::json::{Fields, text_of, to_bytes};
+use crate::stdio::line_format::Outgoing;
 
 /// The flags that select schemas.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Schemas")]
-pub(super) struct SchemaFlags {
+pub(crate) struct SchemaFlags {
     /// Values are JSON; encode them with the latest schema of this subject.
     #[arg(long)]
     subject: Option<String>,
@@ -43,11 +47,12 @@ pub(super) struct SchemaFlags {
 }
 
 /// The writers of the key and the value, and the changes that they have warned of.
-pub(super) struct Encoding(pub(super) [Option<Writer>; 2], Mutex<Losses>);
+#[derive(Default)]
+pub(crate) struct Encoding([Option<Writer>; 2], Mutex<Losses>);
 
 impl SchemaFlags {
     /// Registers or fetches the schemas.
-    pub(super) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
+    pub(crate) async fn encoding(&self, settings: &Settings, topic: &str) -> Result<Encoding, Failure> {
         let parts =
             [(&self.key_subject, &self.key_schema, &self.key_message), (&self.subject, &self.schema, &self.message)];
         let mut writers = [None, None];
@@ -79,8 +84,48 @@ impl SchemaFlags {
 }
 
 impl Encoding {
+    /// Whether the part, `key` or `value`, has a schema.
+    pub(crate) fn encodes(&self, part: &str) -> bool {
+        self.writer(part).is_some()
+    }
+
+    fn writer(&self, part: &str) -> Option<&Writer> {
+        self.0[PARTS.iter().position(|name| *name == part)?].as_ref()
+    }
+
+    /// The key or the value of a JSON line. With a schema it stays JSON text, which must keep its meaning.
+    pub(crate) fn to_part(&self, fields: &Fields<'_>, part: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
+        static OTHER_SCHEMA: Once = Once::new();
+        let Some(writer) = self.writer(part) else { return to_bytes(value) };
+        let (error, message, id, flag) = match part {
+            "key" => ("key_error", "key_message", "key_schema_id", "--key-message"),
+            _ => ("value_error", "value_message", "value_schema_id", "--message"),
+        };
+        if fields.contains_key(error) {
+            return Err(format!("the {part} was not decoded, so it cannot be encoded; copy it with `consume --raw`"));
+        }
+        if let (Some(read), Some(written)) = (text_of(fields, message), writer.codec().message())
+        && read != written.full_name()
+        // The writer follows a value that names its message.
+        && !value.get().starts_with(r#"{"@type":"#)
+        {
+            let (read, written) = (excerpt(read), written.full_name());
+            return Err(format!(
+                "the {part} is a {read}, not a {written}; give {flag}, or copy it with `consume --raw`"
+            ));
+        }
+        let id = fields.get(id);
+        if let Some(id) = id.and_then(|id| id.get().parse().ok()).filter(|id| SchemaId::Id(*id) != writer.id()) {
+            OTHER_SCHEMA.call_once(|| {
+                terminal::warn(&format!("a {part} of schema id {id} is encoded with the schema of {}", writer.id()));
+            });
+        }
+        // A null with a schema id was an encoded null, not a tombstone.
+        Ok((id.is_some() || value.get() != "null").then(|| value.get().into()))
+    }
+
     /// Replaces JSON text with its encoding. A null stays a null.
-    pub(super) fn apply(&self, mut record: Outgoing) -> Result<Outgoing, String> {
+    pub(crate) fn apply(&self, mut record: Outgoing) -> Result<Outgoing, String> {
         for (index, part) in [&mut record.key, &mut record.value].into_iter().enumerate() {
             let (Some(writer), Some(bytes)) = (&self.0[index], part) else { continue };
             let json = str::from_utf8(bytes).map_err(|_| format!("the {} is not UTF-8", PARTS[index]))?;

@@ -2,6 +2,7 @@
 
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Codec, Decoder, Error, Payload};
+use serde_json::{Value, json};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
@@ -15,22 +16,41 @@ pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
 
 /// What became of a key or a value.
 #[derive(Debug, Default)]
-pub(super) struct Decoded {
+pub(crate) struct Decoded {
     /// The schema if the part was decoded, or why that failed. `None` if it is not in the wire format.
-    pub(super) outcome: Option<Result<SchemaId, Error>>,
-    pub(super) json: Vec<u8>,
+    outcome: Option<Result<SchemaId, Error>>,
+    json: Vec<u8>,
     /// The codec of a decoded part, which knows its Protobuf message.
-    pub(super) codec: Option<Codec>,
+    codec: Option<Codec>,
 }
 
 impl Decoded {
+    /// Adds the outcome to the record's JSON `fields`. A decoded part moves to `embedded` as text, which keeps its
+    /// digits and the order of its fields.
+    pub(crate) fn embed(&self, name: &str, fields: &mut Value, embedded: &mut String) {
+        let id = match &self.outcome {
+            None => return,
+            Some(Err(error)) => {
+                fields[format!("{name}_error")] = error.to_string().into();
+                return;
+            }
+            Some(Ok(SchemaId::Id(id))) => json!(id),
+            Some(Ok(SchemaId::Guid(guid))) => json!(guid.to_string()),
+        };
+        if let Some(message) = self.codec.as_ref().and_then(|codec| codec.message()) {
+            fields[format!("{name}_message")] = message.full_name().into();
+        }
+        fields.as_object_mut().and_then(|fields| fields.remove(name));
+        *embedded += &format!(r#","{name}":{},"{name}_schema_id":{id}"#, String::from_utf8_lossy(&self.json));
+    }
+
     /// The JSON text, or else the record's own bytes.
-    pub(super) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
+    pub(crate) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
         if let Some(Ok(_)) = self.outcome { Some(&self.json) } else { raw }
     }
 }
 
-pub(super) struct Decoding {
+pub(crate) struct Decoding {
     decoder: Option<Decoder>,
     /// Whether the user has named the registry. One that was only guessed may be absent or belong to other data.
     is_named: bool,
@@ -42,7 +62,7 @@ pub(super) struct Decoding {
 }
 
 impl Decoding {
-    pub(super) fn new(settings: &Settings, wanted: [bool; 2]) -> Result<Decoding, Failure> {
+    pub(crate) fn new(settings: &Settings, wanted: [bool; 2]) -> Result<Decoding, Failure> {
         let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
         let is_named = named.is_some();
         let client = named.or_else(|| terminal::is_displayed().then(|| connection::unnamed(settings))?);
@@ -56,7 +76,7 @@ impl Decoding {
     }
 
     /// Decodes the key and the value. A bad record gets a warning; only a failure of the registry is an error.
-    pub(super) async fn decode(&mut self, record: &ConsumerRecord) -> Result<&[Decoded; 2], Failure> {
+    pub(crate) async fn decode(&mut self, record: &ConsumerRecord) -> Result<&[Decoded; 2], Failure> {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
             let part = &mut self.parts[index];
             part.outcome = None;
