@@ -59,7 +59,7 @@ impl Database {
         static SERVER: OnceLock<Option<Server>> = OnceLock::new();
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let Some(server) = SERVER.get_or_init(|| programs().map(|programs| start(&programs))) else {
-            testkit::skipped("PostgreSQL is not installed (Debian's package postgresql)");
+            testkit::skipped("PostgreSQL is not installed");
             return None;
         };
         let name = format!("test_{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -98,10 +98,13 @@ async fn connect(port: u16, database: &str) -> Client {
     client
 }
 
-/// The directory with the programs of the newest installed version.
+/// The directory with the programs of Debian's newest version, or else of the one that `./test` installs.
 fn programs() -> Option<PathBuf> {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
-    versions.filter_map(|entry| Some(entry.ok()?.path().join("bin"))).filter(|bin| bin.join("initdb").exists()).max()
+    let has_server = |bin: &PathBuf| bin.join("initdb").exists();
+    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+    let debian = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin"))).filter(has_server).max();
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/postgresql-18/bin");
+    debian.or(Some(installed).filter(has_server))
 }
 
 fn start(programs: &Path) -> Server {
