@@ -326,10 +326,13 @@ def records(it):
     it.same("kafka-get-offsets", "--topic-partitions", f"read-{RUN}:1-3,topic.*:0", "--exclude-internal-topics")
     it.same("kafka-get-offsets", "--topic", "absent")
     it.same("kafka-get-offsets", "--time", "soon")
+    # Apache Kafka's tool retries a partition that does not exist until its timeout, by default for a minute.
+    it.write("impatient.properties", "request.timeout.ms=3000\ndefault.api.timeout.ms=3000\n")
     for partition, offset in ((0, 4), (0, 99), (9, 1)):
         text = f'{{"partitions": [{{"topic": "read-{RUN}", "partition": {partition}, "offset": {offset}}}], "version": 1}}'
         it.write("offsets.json", text)
-        it.same("kafka-delete-records", "--offset-json-file", "offsets.json",
+        config = ["--command-config", "impatient.properties"] if partition == 9 else []
+        it.same("kafka-delete-records", "--offset-json-file", "offsets.json", *config,
                 hide=[] if offset == 4 else [r"error: .*Exception: .*"])
     it.same("kafka-log-dirs", "--describe", "--topic-list", f"read-{RUN}")
     # Java prints a hash map's order.
