@@ -94,7 +94,8 @@ class Result:
             message = " ".join((details if details.lstrip().startswith(summary) else f"{summary} {details}").split())
             self.failures.append(Failure(suite, [f"test {name} ... FAILED", f"    {message[:MAX_ERROR_LENGTH]}"]))
         elif skipped is not None:
-            self.skips.append(f"{self.name}/{name}: {skipped.get('message') or skipped.text or 'no reason given'}")
+            reason = skipped.get("message") or skipped.text or "no reason given"
+            self.skips.append(f"{self.name}/{name.removeprefix('interop::')}: {reason}")
         else:
             self.passed += 1
 

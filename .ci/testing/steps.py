@@ -17,7 +17,7 @@ from results import Result
 from rust import WORKSPACE, Artifact
 
 BINARY = "target/debug/vltava"
-# The exit code of a script in deploy/checks that cannot run here. Its last line gives the reason.
+# The exit code of a script in deploy/checks that cannot run here. It also prints a line for each check that it skips.
 SKIPPED = 77
 CHECK_DEFAULT = ["cargo", "check", "--locked"]
 # With the services' packages selected too, the dependencies keep their features from CHECK_DEFAULT, and only the
@@ -136,13 +136,15 @@ def python_package(run: Run, result: Result) -> None:
 
 
 def deployment(_: Run, result: Result) -> None:
-    code = result.terminal.run([f"deploy/checks/{result.name}"])
-    if code == SKIPPED:
-        reason = result.terminal.last_lines[-1].removeprefix("skipped: ")
-        result.skip(reason if "./test" in reason else f"{reason}; then run `./test --only {result.name}`")
-    elif code == 0:
+    def note_skip(line: str) -> None:
+        if line.startswith("skipped: "):
+            remedy = "" if "./test" in line else f"; where that is available, run `./test --only {result.name}`"
+            result.skip(line.removeprefix("skipped: ") + remedy)
+
+    code = result.terminal.run([f"deploy/checks/{result.name}"], on_line=note_skip)
+    if code == 0:
         result.passed += 1
-    else:
+    elif code != SKIPPED or not result.skips:
         result.fail(f"deploy/checks/{result.name} exited with {code}")
 
 
