@@ -4,17 +4,18 @@ import subprocess
 from pathlib import Path
 from typing import Self
 
-from harness.environment import CACHE
+from harness.environment import INTEROP, KAFKA_LIBS
 from harness.expectations import expect
 from harness.java import client_java
 
-# The setup `kafka-tools` compiles the program into this directory.
-CLASSES = CACHE / "kafka-tools"
+SOURCE = INTEROP / "tools/Tools.java"
+# The setup `kafka-tools` compiles the program for the default version of Kafka. It does not link with other versions.
+CLASSES = KAFKA_LIBS.parent / "tools"
 
 
 class KafkaTools:
     def __init__(self, folder: Path) -> None:
-        command = [*client_java(classes=[CLASSES]), "Tools"]
+        command = [*client_java(classes=[CLASSES]), "Tools"] if CLASSES.exists() else [*client_java(), str(SOURCE)]
         self.process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run(self, *words: str) -> tuple[int, str, str]:
