@@ -28,9 +28,9 @@ const LEVELS: &[(u8, &[&str])] = &[
     (4, &["client", "http"]),
     (5, &["formats", "access", "health"]),
     (6, &["replicas", "streams", "registry", "connect-api", "planner"]),
-    (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connectors", "console"]),
-    (8, &["broker"]),
-    (9, &["testkit", "terminal"]),
+    (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connector-support", "console"]),
+    (8, &["broker", "change-capture"]),
+    (9, &["connectors", "testkit", "terminal"]),
     (10, &["commands", "node"]),
     (11, &["kafka-tools"]),
     (12, &["cli"]),
@@ -79,7 +79,7 @@ const CLIENT_PRODUCTS: &[&str] = &["client", "connect", "data", "services", "str
 const NODE_CRATES: &[&str] =
     &["broker", "controller", "coordinators", "mirrors", "object-storage", "replicas", "tasks"];
 /// A larger crate compiles for minutes on one core.
-const MAX_PRODUCT_LINES: usize = 27_000;
+const MAX_PRODUCT_LINES: usize = 25_000;
 
 fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path())
@@ -163,7 +163,17 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 type Layers = &'static [&'static [&'static str]];
 
 const REPLICAS: Layers = &[
-    &["checkpoint", "coordinator_key", "format_scram", "live_config", "memory", "metrics", "mirror_state", "pace", "quotas"],
+    &[
+        "checkpoint",
+        "coordinator_key",
+        "format_scram",
+        "live_config",
+        "memory",
+        "metrics",
+        "mirror_state",
+        "pace",
+        "quotas",
+    ],
     &["cluster", "format", "partition"],
     &["peers", "directories", "fetch_sessions"],
     &["controller_link", "log_manager"],

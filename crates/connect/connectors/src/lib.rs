@@ -1,20 +1,12 @@
 //! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
-mod debezium;
-mod digits;
 mod features;
 mod file;
-mod hex;
 mod http;
-mod incremental;
-mod inexact;
 mod mirror;
 #[cfg(feature = "mongodb")]
 mod mongo;
 mod mqtt;
-mod mysql;
-mod net;
-mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
 mod search;
@@ -22,10 +14,11 @@ mod sql;
 
 use std::sync::Arc;
 
+use change_capture::{mysql, postgres};
 use connect_api::Connector;
 
+pub use change_capture::snapshot_outcome;
 pub use features::{LeftOut, left_out};
-pub use incremental::snapshot_outcome;
 pub use mirror::{MirrorWorker, mirror_workers};
 
 /// All connectors of this build.

@@ -6,12 +6,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Record, Result, Value};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Method, Response, StatusCode, Url};
 use tokio::sync::Mutex;
-
-use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
 const URL: &str = "http.url";
 const TOKEN_URL: &str = "oauth2.access.token.url";

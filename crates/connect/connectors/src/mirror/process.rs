@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use connect_api::{ConfigError, Properties};
-
-use crate::net::login_files;
+use connector_support::net::login_files;
 
 const CONNECTORS: [&str; 3] = ["MirrorSourceConnector", "MirrorCheckpointConnector", "MirrorHeartbeatConnector"];
 const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";

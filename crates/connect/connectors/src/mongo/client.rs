@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use connect_api::{Config, ConfigError, ConnectorContext, Error, ErrorKind, Key, KeyType, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles};
 use futures_util::future::BoxFuture;
 use mongodb::bson::{Document, RawDocumentBuf, doc};
 use mongodb::error::ErrorKind as Cause;
@@ -19,7 +20,6 @@ use mongodb::raw_batch_cursor::RawBatchCursor;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{flag, text};
-use crate::net::{self, ConfiguredFile, TlsFiles};
 
 pub(super) const URI: &str = "connection.uri";
 const TRUST_STORE: &str = "connection.ssl.truststore";

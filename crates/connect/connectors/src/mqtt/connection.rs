@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use connect_api::{ConfigError, ConnectorContext, Error, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use reqwest::Url;
 use rumqttc::{
     Connect, ConnectReturnCode, Login, Packet, PubAck, Publish, QoS, Subscribe, SubscribeFilter, SubscribeReasonCode,
@@ -14,8 +15,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use vltava_client::raw::Stream;
-
-use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
 const URI: &str = "mqtt.server.uri";
 /// The largest packet. A larger one fails the task.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use connect_api::{Config, Error, Result, SinkOffsets, Text, TopicPartition};
+use connector_support::hex::hex;
 use md5::{Digest, Md5};
 use reqwest::Method;
 use serde_json::json;
@@ -16,7 +17,6 @@ use super::bulk::Writer;
 use super::document::{Operation, Version};
 use super::keys::NULLS;
 use super::server::Server;
-use crate::hex::hex;
 
 /// A full cache is emptied.
 const MAX_CACHED_ALIASES: usize = 65_536;
@@ -124,7 +124,7 @@ async fn check_gc_deletes(server: &Server, index: &str) -> Result<()> {
     if server.requests_in_doubt() > 0 {
         return Err(Error::fatal(format!("a request got no result, and {message}; then restart the task")));
     }
-    crate::inexact::report_risk(&server.config, NULLS, message)
+    connector_support::inexact::report_risk(&server.config, NULLS, message)
 }
 
 /// Returns whether `index.gc_deletes` is long enough afterwards.

@@ -87,7 +87,7 @@ pub(super) fn keys() -> Vec<Key> {
             "The kind of existing resources to write to.",
         ),
         list(RESOURCES, "The resource for each topic, as `TOPIC:RESOURCE`."),
-        crate::inexact::key(super::SHORT_NAMES),
+        connector_support::inexact::key(super::SHORT_NAMES),
     ];
     for (names, reason) in IGNORED {
         keys.extend(names.split(' ').map(|name| text(name, "Accepted for compatibility.").ignored(reason)));

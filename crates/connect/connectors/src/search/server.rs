@@ -5,13 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use reqwest::{Client, Method, Proxy, Url};
 use runtime::Random;
 use serde_json::Value;
 use types::Backoff;
-
-use crate::net::{self, ConfiguredFile, TlsFiles, Verify};
 
 const URL: &str = "connection.url";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;

@@ -4,7 +4,9 @@ use std::fmt::Write;
 use std::pin::pin;
 
 use bytes::BytesMut;
+use change_capture::postgres::connection::{Endpoint, Tls, describe};
 use connect_api::{Error, FileAccess, Result, Value, async_trait};
+use connector_support::net::{ConfiguredFile, TlsFiles};
 use futures_util::TryStreamExt;
 use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
@@ -15,8 +17,6 @@ use super::address::{Address, URL_KEY, URL_TLS_KEY, invalid};
 use super::database::{Access, Column, Database, Kind, Row, TableName};
 use super::dialect::Dialect;
 use super::limit::Limit;
-use crate::net::{ConfiguredFile, TlsFiles};
-use crate::postgres::connection::{Endpoint, Tls, describe};
 
 const SESSION: &str =
     "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET bytea_output = 'hex'; SET extra_float_digits = 3";

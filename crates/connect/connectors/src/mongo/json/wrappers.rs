@@ -2,9 +2,8 @@
 
 use base64::Engine;
 use connect_api::{Error, Loss, Result, json};
+use connector_support::hex::unhex;
 use mongodb::bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, RawDocument, Regex, Timestamp};
-
-use crate::hex::unhex;
 
 /// The value that an object stands for. Other objects, such as the operators of queries, stay documents.
 pub(super) fn unwrap(document: Document) -> Result<Bson> {

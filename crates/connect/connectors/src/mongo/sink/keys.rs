@@ -66,7 +66,7 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["", "en", "en-US"]),
         text(TOLERANCE, "Overrides `errors.tolerance` for invalid documents.").one_of(&["none", "all", "data"]),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped records are always logged"),
-        crate::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
+        connector_support::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
     ];
     for side in ["key", "value"] {
         for part in ["database", "collection"] {

@@ -1,6 +1,7 @@
 //! The write model strategies, for records that are documents.
 
 use connect_api::{Config, ConfigError, Error, Result};
+use connector_support::inexact;
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::documents::{Documents, Side};
@@ -8,7 +9,6 @@ use super::ids::Ids;
 use super::keys::{DELETE_STRATEGY, DELETES, ID_STRATEGY, OVERWRITES, STRATEGY, TIME_FIELD};
 use super::processors::Processor;
 use super::writes::Write;
-use crate::inexact;
 use crate::mongo::{ID, simple_name};
 
 const DELETE_BY_KEY: &str = "DeleteOneDefaultStrategy";

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use connect_api::{
     Config, Error, Record, Result, SourceBatch, SourcePartition, SourceTask, TaskContext, TaskHost, async_trait,
 };
+use connector_support::inexact;
 use futures_util::TryStreamExt;
 use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
@@ -17,7 +18,6 @@ use super::fragments::Fragments;
 use super::queries::{self, Queries, Start};
 use super::records::Records;
 use super::{keys, offset};
-use crate::inexact;
 use crate::mongo::client::{self, Client, DriverResult, Topology, failure};
 use crate::mongo::json::{Style, to_text};
 use crate::mongo::{ID, Namespace, TOLERANCE, tolerates_errors};

@@ -6,14 +6,14 @@ use std::ops::RangeInclusive;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use connect_api::{Bytes, Decimal, Error, Logical, Result, Schema, Text, Type, Value, json};
+use connector_support::digits;
+use connector_support::hex::{hex, unhex};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use super::config::{BinaryFormat, DecimalFormat, Settings, TimeUnit};
 use super::literals;
-use crate::digits;
-use crate::hex::{hex, unhex};
 use crate::sql::database::Kind;
 use crate::sql::dialect::Dialect;
 

@@ -1,11 +1,11 @@
 //! Turns rows into structs with the types that Confluent's JDBC source gives them.
 
 use connect_api::{Data, Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
+use connector_support::digits;
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
 use super::config::{NumericMapping, Settings};
-use crate::digits;
 use crate::sql::database::{Column, Kind, Row};
 use crate::sql::dialect::Dialect;
 

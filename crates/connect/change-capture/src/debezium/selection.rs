@@ -1,0 +1,261 @@
+//! Which tables and columns are captured, which columns form the key, and which are masked.
+
+use aws_lc_rs::digest;
+use connect_api::{Config, ConfigError, Pattern, Result, Schema, Type, Value};
+use connector_support::hex::hex;
+
+const MAX_MASK_CHARS: usize = 1 << 20;
+
+/// Patterns that match whole names and ignore case.
+pub(crate) struct Patterns(Vec<Pattern>);
+
+impl Patterns {
+    pub(crate) fn of(config: &Config, key: &str) -> Result<Patterns, ConfigError> {
+        Patterns::parse(key, config.text(key))
+    }
+
+    /// Commas separate the patterns, except after a backslash and within brackets.
+    fn parse(key: &str, list: &str) -> Result<Patterns, ConfigError> {
+        let (mut depth, mut is_escaped) = (0, false);
+        let items = list.split(move |letter| {
+            match letter {
+                _ if std::mem::take(&mut is_escaped) => return false,
+                '\\' => is_escaped = true,
+                '(' | '[' | '{' => depth += 1,
+                ')' | ']' | '}' => depth -= 1,
+                _ => {}
+            }
+            letter == ',' && depth == 0
+        });
+        let compile = |item| Pattern::new(&format!("(?i){item}")).map_err(|why| ConfigError::new(key, why));
+        items.map(str::trim).filter(|item| !item.is_empty()).map(compile).collect::<Result<_, _>>().map(Patterns)
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> Result<bool> {
+        self.0.iter().try_fold(false, |found, pattern| Ok(found || pattern.matches(name)?))
+    }
+
+    pub(crate) fn includes(&self, name: &str) -> Result<bool> {
+        Ok(self.0.is_empty() || self.matches(name)?)
+    }
+}
+
+/// An include list or an exclude list.
+pub(crate) struct Filter {
+    include: Patterns,
+    exclude: Patterns,
+}
+
+impl Filter {
+    fn new(config: &Config, kind: &str) -> Result<Filter, ConfigError> {
+        Filter::of(config, &format!("{kind}.include.list"), &format!("{kind}.exclude.list"))
+    }
+
+    pub(crate) fn of(config: &Config, include: &str, exclude: &str) -> Result<Filter, ConfigError> {
+        if config.get(include).is_some() && config.get(exclude).is_some() {
+            return Err(ConfigError::new(exclude, format!("`{include}` is set too; use only one of them")));
+        }
+        Ok(Filter { include: Patterns::of(config, include)?, exclude: Patterns::of(config, exclude)? })
+    }
+
+    pub(crate) fn allows(&self, name: &str) -> Result<bool> {
+        Ok(self.include.includes(name)? && !self.exclude.matches(name)?)
+    }
+}
+
+pub(crate) struct Selection {
+    pub schemas: Filter,
+    builtin: Option<&'static str>,
+    tables: Filter,
+    pub columns: Filter,
+    pub messages: Filter,
+    snapshots: Patterns,
+    full_identities: Patterns,
+    /// For each column of `message.key.columns`, the patterns of its table and of itself.
+    keys: Vec<(Patterns, Patterns)>,
+    masks: Vec<(Patterns, Mask)>,
+}
+
+impl Selection {
+    /// `namespace` is the word of the keys for what contains tables: `schema` or `database`.
+    pub(crate) fn new(config: &Config, namespace: &str) -> Result<Selection, ConfigError> {
+        let mut masks = Vec::new();
+        for key in config.properties().keys() {
+            if let Some(mask) = Mask::parse(key)? {
+                masks.push((Patterns::of(config, key)?, mask));
+            }
+        }
+        Ok(Selection {
+            schemas: Filter::new(config, namespace)?,
+            // PostGIS installs this table in the user's schema.
+            builtin: (namespace == "schema").then_some("spatial_ref_sys"),
+            tables: Filter::new(config, "table")?,
+            columns: Filter::new(config, "column")?,
+            messages: Filter::new(config, "message.prefix")?,
+            snapshots: Patterns::of(config, "snapshot.include.collection.list")?,
+            full_identities: identity_patterns(config)?,
+            keys: key_patterns(config)?,
+            masks,
+        })
+    }
+
+    pub(crate) fn captures(&self, schema: &str, table: &str) -> Result<bool> {
+        let is_builtin = self.builtin == Some(table);
+        Ok(!is_builtin && self.schemas.allows(schema)? && self.tables.allows(&format!("{schema}.{table}"))?)
+    }
+
+    pub(crate) fn snapshots(&self, table: &str) -> Result<bool> {
+        self.snapshots.includes(table)
+    }
+
+    pub(crate) fn wants_full_identity(&self, table: &str) -> Result<bool> {
+        self.full_identities.matches(table)
+    }
+
+    pub(crate) fn has_key_columns(&self, table: &str) -> Result<bool> {
+        self.keys.iter().try_fold(false, |found, (tables, _)| Ok(found || tables.matches(table)?))
+    }
+
+    /// The positions of the configured key columns among `columns`, which are `SCHEMA.TABLE.COLUMN`, and whether the
+    /// table has all of them.
+    pub(crate) fn key_columns(&self, table: &str, columns: &[String]) -> Result<(Vec<usize>, bool)> {
+        let (mut key, mut is_complete) = (Vec::new(), true);
+        for (tables, patterns) in &self.keys {
+            let mut is_found = false;
+            for (index, name) in columns.iter().enumerate() {
+                if patterns.matches(name)? {
+                    is_found = true;
+                    key.extend((!key.contains(&index)).then_some(index));
+                }
+            }
+            is_complete &= is_found || !tables.matches(table)?;
+        }
+        Ok((key, is_complete))
+    }
+
+    /// The first mask of the column in the order of the keys, so a mask takes precedence over a truncation.
+    pub(crate) fn mask(&self, column: &str) -> Result<Option<Mask>> {
+        for (patterns, mask) in &self.masks {
+            if patterns.matches(column)? {
+                return Ok(Some(mask.clone()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn identity_patterns(config: &Config) -> Result<Patterns, ConfigError> {
+    const KEY: &str = "replica.identity.autoset.values";
+    let table = |entry| match str::rsplit_once(entry, ':') {
+        Some((table, identity)) if identity.trim().eq_ignore_ascii_case("FULL") => Ok(table),
+        _ => Err(ConfigError::new(KEY, "only SCHEMA.TABLE:FULL is supported; set other identities with ALTER TABLE")),
+    };
+    Patterns::parse(KEY, &config.list(KEY).into_iter().map(table).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn key_patterns(config: &Config) -> Result<Vec<(Patterns, Patterns)>, ConfigError> {
+    const KEY: &str = "message.key.columns";
+    let mut keys = Vec::new();
+    for entry in config.text(KEY).split(';').map(str::trim).filter(|entry| !entry.is_empty()) {
+        let malformed = || ConfigError::new(KEY, format!("`{entry}` is not of the form SCHEMA.TABLE:COLUMN,COLUMN"));
+        let (table, columns) = entry.split_once(':').ok_or_else(malformed)?;
+        for column in columns.split(',') {
+            let column = Patterns::parse(KEY, &format!(r"(?:{table})\.(?:{})", column.trim()))?;
+            keys.push((Patterns::parse(KEY, &format!("(?:{table})"))?, column));
+        }
+    }
+    Ok(keys)
+}
+
+/// A change to the values of a column.
+#[derive(Clone)]
+pub(crate) enum Mask {
+    Truncate(usize),
+    Replace(Value),
+    /// Version 1 hashes the string as Java serializes it.
+    Hash {
+        algorithm: &'static digest::Algorithm,
+        salt: String,
+        is_serialized: bool,
+    },
+}
+
+impl Mask {
+    fn parse(key: &str) -> Result<Option<Mask>, ConfigError> {
+        let length = |rest: &str| {
+            let length = rest.strip_suffix(".chars").and_then(|number| number.parse().ok());
+            let invalid =
+                || ConfigError::new(key, format!("the key must end in N.chars, with N up to {MAX_MASK_CHARS}"));
+            length.filter(|length| *length <= MAX_MASK_CHARS).ok_or_else(invalid)
+        };
+        if let Some(rest) = key.strip_prefix("column.truncate.to.") {
+            return Ok(Some(Mask::Truncate(length(rest)?)));
+        }
+        if let Some(rest) = key.strip_prefix("column.mask.with.") {
+            return Ok(Some(Mask::Replace("*".repeat(length(rest)?).into())));
+        }
+        let Some(rest) = key.strip_prefix("column.mask.hash.") else { return Ok(None) };
+        let (name, salt) = rest.strip_prefix("v2.").unwrap_or(rest).split_once(".with.salt.").unwrap_or_default();
+        let algorithm = match name.to_ascii_uppercase().as_str() {
+            "SHA-1" => &digest::SHA1_FOR_LEGACY_USE_ONLY,
+            "SHA-256" => &digest::SHA256,
+            "SHA-384" => &digest::SHA384,
+            "SHA-512" => &digest::SHA512,
+            _ => {
+                let form = "use column.mask.hash.ALGORITHM.with.salt.SALT with SHA-1, SHA-256, SHA-384 or SHA-512";
+                return Err(ConfigError::new(key, form));
+            }
+        };
+        Ok(Some(Mask::Hash { algorithm, salt: salt.to_owned(), is_serialized: !rest.starts_with("v2.") }))
+    }
+
+    /// The column's schema with the mask's parameter. `length` is the column's declared length.
+    pub(crate) fn describe(&self, schema: Schema, length: usize) -> Schema {
+        match self {
+            Mask::Truncate(limit) if length <= *limit => schema,
+            Mask::Truncate(limit) => schema.with_parameter("truncateLength", limit.to_string()),
+            _ => schema.with_parameter("masked", "true"),
+        }
+    }
+
+    pub(crate) fn apply(&self, value: Value, schema: &Schema, length: usize) -> Value {
+        match (self, value) {
+            (Mask::Replace(mask), _) if schema.kind == Type::String => mask.clone(),
+            (Mask::Truncate(limit), Value::String(text)) => match text.char_indices().nth(*limit) {
+                Some((end, _)) => text.slice_ref(&text[..end]).into(),
+                None => text.into(),
+            },
+            (Mask::Truncate(limit), Value::Bytes(bytes)) => bytes.slice(..bytes.len().min(*limit)).into(),
+            (Mask::Hash { algorithm, salt, is_serialized }, Value::String(text)) => {
+                let mut hash = digest::Context::new(algorithm);
+                hash.update(salt.as_bytes());
+                if *is_serialized {
+                    hash.update(&java_serialized(&text));
+                } else {
+                    hash.update(text.as_bytes());
+                }
+                let mut digits = hex(hash.finish().as_ref());
+                digits.truncate(length);
+                digits.into()
+            }
+            (_, value) => value,
+        }
+    }
+}
+
+/// What Java's `ObjectOutputStream` writes for a string: a header, the length, and modified UTF-8.
+fn java_serialized(text: &str) -> Vec<u8> {
+    let mut body = Vec::with_capacity(text.len());
+    for unit in text.encode_utf16() {
+        let tail = |shift: u16| 0x80 | (unit >> shift & 0x3f) as u8;
+        match unit {
+            1..0x80 => body.push(unit as u8),
+            ..0x800 => body.extend([0xc0 | (unit >> 6) as u8, tail(0)]),
+            _ => body.extend([0xe0 | (unit >> 12) as u8, tail(6), tail(0)]),
+        }
+    }
+    match u16::try_from(body.len()) {
+        Ok(length) => [&[0xac, 0xed, 0, 5, 0x74][..], &length.to_be_bytes(), &body].concat(),
+        Err(_) => [&[0xac, 0xed, 0, 5, 0x7c][..], &(body.len() as u64).to_be_bytes(), &body].concat(),
+    }
+}
