@@ -1,4 +1,4 @@
-//! The broker's crates share the logger `broker`.
+//! The broker's crates share the logger `broker`, and the built-in connectors' crates `vltava_connectors`.
 //!
 //! `tracing` names an event after its module, such as `replicas::partition`. Operators set levels and search logs by
 //! logger names, so those must not depend on the crate that holds a module: this one is `broker::partition`.
@@ -11,13 +11,15 @@ use tracing_subscriber::fmt::format::{Format, FormatEvent, FormatFields, Writer}
 use tracing_subscriber::registry::LookupSpan;
 
 /// Each crate that logs under another name, and that name.
-const CRATES: [(&str, &str); 6] = [
+const CRATES: [(&str, &str); 8] = [
     ("controller", "broker"),
     ("coordinators", "broker"),
     ("mirrors", "broker::mirrors"),
     ("object_storage", "broker"),
     ("replicas", "broker"),
     ("tasks", "broker::tasks"),
+    ("vltava_change_capture", "vltava_connectors"),
+    ("vltava_connector_support", "vltava_connectors"),
 ];
 
 /// The logger of an event's target, if it has another name.
