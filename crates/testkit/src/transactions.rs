@@ -12,7 +12,7 @@ use wire::{
     ProduceRequest, Request, TxnOffsetCommitRequest, add_partitions_to_txn_request, txn_offset_commit_request,
 };
 
-use crate::Client;
+use crate::{Client, eventually};
 
 /// Why something did not work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,14 @@ impl TransactionalProducer {
     pub async fn start(address: SocketAddr, id: &str, versions: Versions) -> TransactionalProducer {
         let mut producer = TransactionalProducer::connect(address, id, versions).await;
         producer.find().await.expect("a coordinator");
-        producer.init().await.expect("a producer id");
+        // A broker that has just started may still be loading the coordinator's partition.
+        let mut result = Ok(());
+        eventually("a loaded coordinator", async || {
+            result = producer.init().await;
+            result != Err(Trouble::Refused(ErrorCode::CoordinatorLoadInProgress))
+        })
+        .await;
+        result.expect("a producer id");
         producer
     }
 
