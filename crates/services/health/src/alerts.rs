@@ -52,7 +52,7 @@ fn finding(id: NodeId, alert: &Alert) -> Finding {
             "truncated-unconfirmed",
             format!("broker {id} truncated records that may have been committed"),
         )
-        .cause("they followed a torn or corrupt batch at the start, or an earlier version kept them after an election")
+        .cause("they followed a torn or corrupt batch at the start, or Apache Kafka or an earlier version handled the election")
         .remedy(recover),
         "truncated-after-outage" => {
             Finding::error("truncated-after-outage", format!("broker {id} truncated records that may have been acknowledged"))

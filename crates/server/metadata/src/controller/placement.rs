@@ -189,5 +189,6 @@ pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Opti
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
         clean_since: 0,
+        has_doubtful_election: false,
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! A leader from the live ISR has all committed records, under any controller. After an outage, only a replica that
 //! has run ever since or was shut down cleanly is certain to, and a tagged field of the election's record says so.
-//! A snapshot keeps [`Partition::clean_since`] in the same field. Kafka skips both.
+//! A snapshot keeps [`Partition::clean_since`] and [`Partition::has_doubtful_election`] in the same field. Kafka skips both.
 
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE};
@@ -22,15 +22,21 @@ pub(super) fn is_doubtful(before: &Partition, record: &PartitionChangeRecord) ->
     ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !is_complete
 }
 
-/// Without the field, nothing is known about the earlier elections.
-pub(super) fn read(record: &PartitionRecord) -> LeaderEpoch {
+/// Returns `clean_since` and `has_doubtful_election`. Without the field, nothing is known about the earlier elections.
+pub(super) fn read(record: &PartitionRecord) -> (LeaderEpoch, bool) {
     let field = record.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
-    field.and_then(|(_, bytes)| bytes.first_chunk().copied()).map_or(record.leader_epoch, i32::from_be_bytes)
+    match field.and_then(|(_, bytes)| bytes.split_first_chunk()) {
+        Some((epoch, flag)) => (i32::from_be_bytes(*epoch), flag.first() == Some(&1)),
+        None => (record.leader_epoch, false),
+    }
 }
 
+/// The field is an int32 and a boolean.
 pub(super) fn write(partition: &Partition, mut record: PartitionRecord) -> PartitionRecord {
-    if partition.clean_since != partition.leader_epoch {
-        record.unknown_tags.push(CLEAN_ELECTION_TAG, partition.clean_since.to_be_bytes().to_vec().into());
+    if partition.clean_since != partition.leader_epoch || partition.has_doubtful_election {
+        let mut field = partition.clean_since.to_be_bytes().to_vec();
+        field.push(partition.has_doubtful_election.into());
+        record.unknown_tags.push(CLEAN_ELECTION_TAG, field.into());
     }
     record
 }
@@ -53,8 +59,8 @@ mod tests {
             partition = partition.changed(&change);
             assert_eq!(partition.clean_since, expected, "epoch {}", partition.leader_epoch);
             let plain = PartitionRecord { leader_epoch: partition.leader_epoch, ..Default::default() };
-            assert_eq!(read(&plain), partition.leader_epoch, "a snapshot of Apache Kafka");
-            assert_eq!(read(&write(&partition, plain)), expected);
+            assert_eq!(read(&plain), (partition.leader_epoch, false), "a snapshot of Apache Kafka");
+            assert_eq!(read(&write(&partition, plain)), (expected, expected > 0));
         }
     }
 }

@@ -86,6 +86,9 @@ pub struct Partition {
     pub last_known_elr: Vec<NodeId>,
     /// Every leader after this leader epoch had all committed records.
     pub clean_since: LeaderEpoch,
+    /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are only
+    /// unknown, as after a snapshot of Apache Kafka.
+    pub has_doubtful_election: bool,
 }
 
 impl Partition {
@@ -111,6 +114,7 @@ impl Partition {
     }
 
     pub(super) fn from_record(record: &PartitionRecord) -> Partition {
+        let (clean_since, has_doubtful_election) = clean_elections::read(record);
         let mut partition = Partition {
             replicas: record.replicas.clone(),
             directories: record.directories.clone(),
@@ -123,7 +127,8 @@ impl Partition {
             partition_epoch: record.partition_epoch,
             eligible_leader_replicas: record.eligible_leader_replicas.clone().unwrap_or_default(),
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
-            clean_since: clean_elections::read(record),
+            clean_since,
+            has_doubtful_election,
         };
         partition.directories.resize(partition.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         partition
@@ -152,9 +157,11 @@ impl Partition {
             eligible_leader_replicas: or_else(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
             last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
             clean_since: self.clean_since,
+            has_doubtful_election: self.has_doubtful_election,
         };
         if clean_elections::is_doubtful(self, record) {
             changed.clean_since = changed.leader_epoch;
+            changed.has_doubtful_election = true;
         }
         changed.directories.resize(changed.replicas.len(), Uuid::DIRECTORY_MIGRATING);
         changed

@@ -20,6 +20,7 @@ pub(super) struct Placement {
     awaits_first_fetch: AtomicBool,
     is_confirmed: AtomicBool,
     clean_since: AtomicI32,
+    has_doubtful_election: AtomicBool,
 }
 
 impl Partition {
@@ -29,6 +30,9 @@ impl Partition {
         has_eligible_replicas
             .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
         self.placement.clean_since.store(registration.map_or(LeaderEpoch::MAX, |it| it.clean_since), Ordering::Relaxed);
+        self.placement
+            .has_doubtful_election
+            .store(registration.is_some_and(|it| it.has_doubtful_election), Ordering::Relaxed);
         is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
         has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
     }
@@ -56,6 +60,11 @@ impl Partition {
     /// Every leader after this leader epoch had all committed records.
     pub(super) fn clean_since(&self) -> LeaderEpoch {
         self.placement.clean_since.load(Ordering::Relaxed)
+    }
+
+    /// Does the metadata show an election that may have lost committed records?
+    pub(super) fn has_doubtful_election(&self) -> bool {
+        self.placement.has_doubtful_election.load(Ordering::Relaxed)
     }
 
     /// Is a reassignment adding replicas to the partition?

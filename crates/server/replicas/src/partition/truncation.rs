@@ -71,7 +71,11 @@ impl Partition {
         }
         let is_clean = self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|it| it >= self.clean_since()));
         // Mirrored batches have the source's epochs, and the leader copies them again.
-        (!is_clean && !self.has_foreign_source()).then_some(Truncation::AfterOutage)
+        if is_clean || self.has_foreign_source() {
+            return None;
+        }
+        // Snapshots of Apache Kafka and of earlier builds say nothing about elections, which were most likely clean.
+        Some(if self.has_doubtful_election() { Truncation::AfterOutage } else { Truncation::Unconfirmed })
     }
 
     pub(super) fn keep_copy(
