@@ -24,6 +24,7 @@ mod memory;
 mod metrics;
 mod moves;
 mod node_identity;
+mod one_of_each;
 mod power_cuts;
 mod quotas;
 mod records;

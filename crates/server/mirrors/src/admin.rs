@@ -6,7 +6,7 @@ use std::time::Duration;
 use metadata::Refusal;
 use metadata::image::Configs;
 use metadata::image::mirror::{TopicState, key};
-use types::{ErrorCode, Str};
+use types::{Backoff, ErrorCode, Str};
 use vltava_client::KeyWarning;
 use wire::mirror_response::{Mirror, Partition, Topic};
 use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
@@ -21,21 +21,22 @@ use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics};
 const MAX_MIRRORS: usize = 100;
 /// Attempts of a request that meets other changes of the mirror.
 const MAX_ATTEMPTS: u32 = 8;
-const BACKOFF: Duration = Duration::from_millis(25);
+const FIRST_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(175);
 /// The operation Read in a set of authorized operations.
 const READ_BIT: i32 = 1 << 3;
 
 impl Mirrors {
     /// Carries out an authorized request.
     pub async fn handle(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
-        let mut attempt = 1;
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             match self.attempt(request).await {
-                Err(error) if error.code == ErrorCode::InvalidUpdateVersion && attempt < MAX_ATTEMPTS => {}
+                Err(error)
+                    if error.code == ErrorCode::InvalidUpdateVersion && backoff.failures() + 1 < MAX_ATTEMPTS => {}
                 result => return result,
             }
-            tasks::sleep(BACKOFF * attempt).await;
-            attempt += 1;
+            tasks::sleep(backoff.next_delay(self.parts.random.next_u64())).await;
         }
     }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use replicas::peers::Address;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{ErrorCode, NO_EPOCH, Str};
+use types::{Backoff, ErrorCode, NO_EPOCH, Str};
 
 use super::copy::{Assigned, Progress, Stop, check_identity};
 use super::fetcher::Fetcher;
@@ -30,7 +30,9 @@ struct Started {
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let (mut fetchers, trouble) = (BTreeMap::<Address, Started>::new(), Arc::new(Notify::new()));
-    let (mut assigned, mut backoff, mut refresh_at) = (Vec::new(), FIRST_BACKOFF, tasks::now());
+    let mut assigned = Vec::new();
+    let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
+    let mut refresh_at = tasks::now();
     loop {
         let changed = mirrors.next_image();
         let led = led_partitions(&mirrors, &running, &mirrors.view(&running.name));
@@ -72,11 +74,11 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         tokio::select! {
             biased;
             () = trouble.notified() => {
-                tasks::sleep(backoff).await;
-                (backoff, refresh_at) = ((backoff * 2).min(MAX_BACKOFF), tasks::now());
+                tasks::sleep(backoff.next_delay(mirrors.parts.random.next_u64())).await;
+                refresh_at = tasks::now();
             }
             () = changed => {}
-            () = tasks::sleep_until(refresh_at) => backoff = FIRST_BACKOFF,
+            () = tasks::sleep_until(refresh_at) => backoff.reset(),
         }
     }
 }

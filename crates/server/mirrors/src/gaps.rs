@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::mirror::{MirroredTopic, TopicState};
-use types::{LeaderEpoch, Offset, Str, TimestampMs};
+use types::{Backoff, LeaderEpoch, Offset, Str, TimestampMs};
 
 use super::copy::{Assigned, Stop};
 use super::source::Source;
@@ -106,6 +106,7 @@ fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic])
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let are_allowed = source.settings.allows_compaction_gaps;
+    let mut backoff = Backoff::constant(ERROR_BACKOFF);
     loop {
         tasks::sleep(INTERVAL).await;
         let (changed, view) = (mirrors.next_image(), mirrors.view(&running.name));
@@ -135,7 +136,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         // The next round tries again.
         let _ = unmark(&mirrors, &running, are_allowed).await;
         if has_error {
-            tasks::sleep(ERROR_BACKOFF).await;
+            tasks::sleep(backoff.next_delay(mirrors.parts.random.next_u64())).await;
         }
     }
 }

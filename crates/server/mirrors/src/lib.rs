@@ -57,7 +57,7 @@ use replicas::peers::{Peers, Pool, Role};
 use runtime::Random;
 use tasks::{BoxFuture, Group};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{ErrorCode, Str, Uuid};
+use types::{Backoff, ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
 
 pub use cleanup::defer_retention;
@@ -165,6 +165,7 @@ impl Mirrors {
 
     /// The settings can name files that are not there yet.
     async fn start_copying(self: Arc<Self>, running: Arc<Running>, stored: Configs, stop: CancellationToken) {
+        let mut backoff = Backoff::constant(SETTINGS_BACKOFF);
         let source = loop {
             match self.source(&running.name, &stored) {
                 Ok(source) => break source,
@@ -172,7 +173,7 @@ impl Mirrors {
                     running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()])
                 }
             }
-            tasks::sleep(SETTINGS_BACKOFF).await;
+            tasks::sleep(backoff.next_delay(self.parts.random.next_u64())).await;
         };
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.name.clone(), source.fork())));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::mirror::{TopicState, key};
-use types::{Offset, Str};
+use types::{Backoff, Offset, Str};
 use wire::mirror_task::Range;
 use wire::mirror_update::Topic as TopicUpdate;
 
@@ -23,7 +23,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 type Step = std::result::Result<(TopicUpdate, Vec<Range>), String>;
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     loop {
         let (changed, mut waiting) = (mirrors.next_image(), Vec::new());
         if mirrors.is_coordinator(&mirrors.image()) {
@@ -35,11 +35,10 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         let is_done = waiting.is_empty();
         running.sync.lock().waiting = waiting;
         if is_done {
-            backoff = FIRST_BACKOFF;
+            backoff.reset();
             changed.await;
         } else {
-            tasks::timeout(backoff, changed).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            tasks::timeout(backoff.next_delay(mirrors.parts.random.next_u64()), changed).await;
         }
     }
 }

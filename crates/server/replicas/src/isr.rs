@@ -10,9 +10,9 @@ use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
 use observe::{Seldom, info_up_to};
 use replication::{IsrChange, IsrReason};
-use runtime::Clock;
+use runtime::{Clock, Random};
 use tokio::sync::mpsc::UnboundedReceiver;
-use types::{ErrorCode, NodeId, Uuid};
+use types::{Backoff, ErrorCode, NodeId, Uuid};
 
 use crate::cluster::Cluster;
 use crate::controller_link::ControllerLink;
@@ -37,6 +37,7 @@ type Changes = BTreeMap<(Uuid, i32), (Arc<Partition>, IsrChange)>;
 pub struct IsrManager {
     pub node: NodeId,
     pub clock: Clock,
+    pub random: Random,
     pub cluster: Cluster,
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,
@@ -88,6 +89,7 @@ impl IsrManager {
     /// Sends the pending changes of the partitions that arrive, as long as the broker runs.
     pub async fn send_changes(self: Arc<Self>, mut proposals: UnboundedReceiver<Arc<Partition>>) {
         let mut due = Vec::new();
+        let mut backoff = Backoff::constant(BACKOFF);
         while !due.is_empty() || proposals.recv_many(&mut due, MAX_PARTITIONS).await > 0 {
             let room = MAX_PARTITIONS.saturating_sub(due.len());
             due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(room));
@@ -97,7 +99,7 @@ impl IsrManager {
             });
             let mut changes: Changes = pending.collect();
             if !changes.is_empty() && !self.send(&mut changes).await {
-                tasks::sleep(BACKOFF).await;
+                tasks::sleep(backoff.next_delay(self.random.next_u64())).await;
             }
             due.extend(changes.into_values().map(|(partition, _)| partition));
         }

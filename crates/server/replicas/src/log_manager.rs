@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use config::Settings;
 use metadata::image::Partition as Registration;
-use runtime::Clock;
+use runtime::{Clock, Random};
 use types::NodeId;
 
 use crate::cluster::Cluster;
@@ -18,6 +18,7 @@ pub struct LogManager {
     pub node: NodeId,
     pub settings: Arc<Settings>,
     pub clock: Clock,
+    pub random: Random,
     pub durability: Durability,
     pub cluster: Cluster,
     pub partitions: Arc<Partitions>,

@@ -83,7 +83,8 @@ pub(crate) fn assemble(
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
     let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
     let (cluster, kraft) = (Cluster::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
-    let (peers, quotas) = (Peers::new(id, transport), Arc::new(Quotas::new(&settings)));
+    let peers = Peers::new(id, transport, options.random.clone());
+    let quotas = Arc::new(Quotas::new(&settings));
     let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
@@ -188,6 +189,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         node: node.id,
         settings: settings.clone(),
         clock: clock.clone(),
+        random: node.random.clone(),
         durability: durability(settings),
         cluster: cluster.clone(),
         partitions: partitions.clone(),
@@ -236,6 +238,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
     let isr = IsrManager {
         node: node.id,
         clock: clock.clone(),
+        random: node.random.clone(),
         cluster: cluster.clone(),
         controller: node.controller.clone(),
         partitions: partitions.clone(),

@@ -13,7 +13,7 @@ use metadata::{Answer, ClusterImage, Command, Refusal};
 use observe::Seldom;
 use replicas::directories::is_electable;
 use replicas::format::controller_endpoints;
-use types::{ErrorCode, Uuid};
+use types::{Backoff, ErrorCode, Uuid};
 
 use super::advertised::advertised;
 use super::{log_report, run_record};
@@ -43,6 +43,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         endpoints: endpoints.collect(),
         features: node.cluster.supported_features().cloned().collect(),
     });
+    let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
         match submit(node, &command).await? {
             Answer::RegisterController(Ok(())) => break,
@@ -51,7 +52,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
             Answer::RegisterController(Err(refusal)) if !may_pass(node, &refusal) => {
                 return Err(explain(node, &refusal));
             }
-            _ => tasks::sleep(RETRY_INTERVAL).await,
+            _ => tasks::sleep(backoff.next_delay(node.random.next_u64())).await,
         }
     }
     let is_own = |image: &ClusterImage| {
@@ -102,6 +103,7 @@ fn lacks_replicas(node: &Node) -> bool {
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
     let (mut duplicate_until, mut controller) = (None, node.kraft.active().get());
     let mut predecessor = None;
+    let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
         // After a lost response, the image can hold this process's own registration.
         let known = node.cluster.image().broker(node.id).cloned();
@@ -142,16 +144,17 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
             Answer::RegisterBroker(Err(refusal)) if !may_pass(node, &refusal) => return Err(explain(node, &refusal)),
             _ => {}
         }
-        tasks::sleep(RETRY_INTERVAL).await;
+        tasks::sleep(backoff.next_delay(node.random.next_u64())).await;
     }
 }
 
 /// Submits a command until a controller answers.
 async fn submit(node: &Node, command: &Command) -> Result<Answer, String> {
+    let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
         match node.controller.ask(command.clone()).await {
             Ok(answer) => return Ok(answer),
-            Err(code) if RETRIABLE.contains(&code) => tasks::sleep(RETRY_INTERVAL).await,
+            Err(code) if RETRIABLE.contains(&code) => tasks::sleep(backoff.next_delay(node.random.next_u64())).await,
             Err(code) => return Err(format!("cannot register with the controller: {code}")),
         }
     }
@@ -264,15 +267,14 @@ pub(super) async fn controlled_shutdown(node: &Node) {
     // Another broker that is frozen delays the end until its own session expires.
     let deadline =
         tasks::now() + tasks::millis(node.settings.get_int("broker.session.timeout.ms")) + SHUTDOWN_HEARTBEAT_TIMEOUT;
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), RETRY_INTERVAL);
     let code = loop {
         match heartbeat(node, true, SHUTDOWN_HEARTBEAT_TIMEOUT).await {
             Ok(reply) if reply.should_shut_down => return,
-            Ok(_) if tasks::now() < deadline => tasks::sleep(pause).await,
+            Ok(_) if tasks::now() < deadline => tasks::sleep(backoff.next_delay(node.random.next_u64())).await,
             Ok(_) => break ErrorCode::RequestTimedOut,
             Err(code) => break code,
         }
-        pause = (pause * 2).min(RETRY_INTERVAL);
     };
     tracing::info!(%code, "controlled shutdown failed; the broker session will time out");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{ErrorCode, NodeId};
+use types::{Backoff, ErrorCode, NodeId};
 use wire::{Api, ApiVersionsRequest, FitnessData};
 
 use super::{Fitness, LIFETIME, Verdict};
@@ -86,6 +86,7 @@ impl Fitness {
 
     async fn send_forever(&self, controller: NodeId, address: &Address) {
         let mut kept = None;
+        let mut backoff = Backoff::constant(REJECTED_BACKOFF);
         loop {
             let checked = self.checked.notified();
             match self.send(address, kept.take()).await {
@@ -93,7 +94,9 @@ impl Fitness {
                     kept = Some(connection);
                     self.learn(controller, &response);
                 }
-                Err(PeerError::Unsupported(_) | PeerError::Misconfigured(_)) => tasks::sleep(REJECTED_BACKOFF).await,
+                Err(PeerError::Unsupported(_) | PeerError::Misconfigured(_)) => {
+                    tasks::sleep(backoff.next_delay(self.peers.random.next_u64())).await
+                }
                 Err(_) => {}
             }
             checked.await;

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use replicas::partition::{Partition, Term, Unacknowledged};
 use runtime::Clock;
 use tokio::sync::{Notify, oneshot};
-use types::{ErrorCode, LeaderEpoch, Offset};
+use types::{Backoff, ErrorCode, LeaderEpoch, Offset};
 
 use super::hosted::{Counted, Hosted, Terms};
 use super::uncommitted::{Part, Uncommitted};
@@ -492,8 +492,9 @@ impl<L: Hosted> Host<L> {
 
     /// Each time in a row it takes longer.
     fn go_on_later(self: &Arc<Host<L>>, state: &mut State<L>) {
-        let pause = (FIRST_PAUSE * 2_u32.pow(state.refusals.min(10))).min(LONGEST_PAUSE);
         state.refusals = state.refusals.saturating_add(1);
+        // Only this coordinator writes to its log, so jitter would spread nothing.
+        let pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).exact_delay(state.refusals);
         let host = self.clone();
         tasks::spawn(async move {
             tasks::sleep(pause).await;

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use transactions::{Command, Ending, MarkerOrder, MarkersWritten, Producer, TransactionCoordinator};
-use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Str};
+use types::{Backoff, CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NodeId, Str};
 
 use super::host::{Asked, Host};
 use super::hosted::Terms;
@@ -234,7 +234,7 @@ impl MarkerWriter {
         if types::canary::planted("marker-lost") {
             left.pop();
         }
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut unplaced = None;
         loop {
             let published = self.cluster.published_offset();
@@ -265,8 +265,8 @@ impl MarkerWriter {
             left = again;
             unplaced.get_or_insert_with(|| Counted::up(&self.unplaced));
             // New metadata may name a new leader.
-            tasks::timeout(pause, self.cluster.reached(published + 1)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tasks::timeout(backoff.next_delay(self.brokers.random.next_u64()), self.cluster.reached(published + 1))
+                .await;
         }
     }
 
@@ -295,7 +295,7 @@ impl MarkerWriter {
     /// Tells the coordinator that the markers are written. What it writes then need not be waited for: should it be lost, or the
     /// ledger be loaded again, the markers are ordered again.
     async fn report(&self, host: &Arc<Host<TransactionCoordinator>>, order: &MarkerOrder) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut unreported = None;
         loop {
             let transactional_id = order.transactional_id.clone();
@@ -305,8 +305,7 @@ impl MarkerWriter {
                 _ => return,
             }
             unreported.get_or_insert_with(|| Counted::up(&self.unreported));
-            tasks::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tasks::sleep(backoff.next_delay(self.brokers.random.next_u64())).await;
         }
     }
 

@@ -109,7 +109,13 @@ pub(super) fn marker_writer(
     static SETTINGS: LazyLock<Arc<Settings>> =
         LazyLock::new(|| Arc::new(Settings::from_properties(&Settings::zero_configuration_properties()).unwrap().0));
     let cluster = Cluster::new(Vec::new());
-    let brokers = || BrokerClient::new(Peers::new(1, Arc::new(Tcp::new(SETTINGS.clone()))), cluster.clone(), &SETTINGS);
+    let brokers = || {
+        BrokerClient::new(
+            Peers::new(1, Arc::new(Tcp::new(SETTINGS.clone())), runtime::Random::seeded(1)),
+            cluster.clone(),
+            &SETTINGS,
+        )
+    };
     Arc::new(MarkerWriter::new(partitions.clone(), groups.clone(), clock.clone(), 1, cluster.clone(), brokers))
 }
 

@@ -12,7 +12,7 @@ use observe::Seldom;
 use replicas::live_config::{LiveConfig, set_for};
 use replicas::partition::{Isolation, Partition};
 use shares::partition::DeadLetter;
-use types::{ErrorCode, Offset, Str, Uuid};
+use types::{Backoff, ErrorCode, Offset, Str, Uuid};
 
 use super::{LedPartition, ShareParts, scan, truncation};
 
@@ -62,7 +62,7 @@ struct Target {
 
 impl LedPartition {
     pub(super) async fn write_dead_letters(&self) -> Infallible {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let due: Option<Vec<_>> =
                 self.state.lock().machine.as_ref().map(|it| it.dead_letters().take(MAX_LETTERS).collect());
@@ -80,12 +80,11 @@ impl LedPartition {
             match written {
                 Ok(count) => {
                     self.change(|machine, _| machine.archive(&due[..count]));
-                    backoff = MIN_BACKOFF;
+                    backoff.reset();
                 }
                 Err(error) => {
                     self.report_failure(&config.dead_letter_topic, due[0].offset, &error);
-                    tasks::sleep(backoff).await;
-                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                    tasks::sleep(backoff.next_delay(self.shares.parts.client.random.next_u64())).await;
                 }
             }
         }

@@ -12,7 +12,7 @@ use observe::Seldom;
 use shares::StateBatch;
 use shares::coordinator::{LogEpoch, ShareState, merge};
 use shares::partition::{SharePartition, StateWrite};
-use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
+use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
 use super::led::{LEASE, LedPartition};
 use super::truncation;
@@ -324,7 +324,7 @@ impl LedPartition {
             );
         });
         // Also before a final error, because clients retry that at once.
-        tasks::sleep(RETRY_BACKOFF).await;
+        tasks::sleep(Backoff::constant(RETRY_BACKOFF).next_delay(self.shares.parts.client.random.next_u64())).await;
         match code {
             _ if !code.is_retriable() => Err(ErrorCode::UnknownServerError),
             _ if self.state.lock().attachments == 0 => Err(ErrorCode::NotLeaderOrFollower),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use metadata::ClusterImage;
 use observe::Seldom;
 use replicas::partition::{Isolation, ReadError, ReadRequest, Tiered, Waiter};
-use types::{ErrorCode, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
+use types::{Backoff, ErrorCode, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
 use wire::{FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request, list_offsets_response};
 
 use super::{CATALOG_TOPIC, Remote, RemoteError};
@@ -63,7 +63,7 @@ impl Remote {
 
     async fn read_from(&self, topic_id: Uuid, leader: NodeId, numbers: Vec<i32>) {
         static LINE: Seldom = Seldom::new();
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let is_loaded = numbers.iter().all(|&number| self.catalog.position(number).2);
             let wait = if is_loaded { MAX_WAIT } else { Duration::ZERO };
@@ -76,15 +76,14 @@ impl Remote {
                 failure = self.apply_fetched(fetched).await.err().or(failure);
             }
             let Some(code) = failure else {
-                backoff = MIN_BACKOFF;
+                backoff.reset();
                 tokio::task::coop::consume_budget().await;
                 continue;
             };
-            if backoff == MAX_BACKOFF {
+            if backoff.is_at_max() {
                 LINE.say(self.logs.clock.monotonic(), |_| tracing::warn!(leader, "{}", RemoteError::Catalog(code)));
             }
-            tasks::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
         }
     }
 

@@ -25,14 +25,15 @@ use observe::Seldom;
 use replicas::partition::{Partition, Tiered, Waiter};
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, oneshot};
+use types::Backoff;
 
 use crate::remote::{Remote, RemoteError};
 use leader::Leader;
 
 /// A busy partition is checked this often for a segment to copy. It is also the first backoff after an error.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
-/// Errors are normal during a change of leader, so they are logged only once the backoff has grown to this.
-const LOGGED_BACKOFF: Duration = Duration::from_millis(1_600);
+/// Errors are normal during a change of leader, so they are logged only after this many in a row.
+const UNLOGGED_FAILURES: u32 = 3;
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// What the tasks of all replicas share.
@@ -107,7 +108,9 @@ impl Manager {
 
     async fn run(&self, partition: &Arc<Partition>) {
         static LINE: Seldom = Seldom::new();
-        let (mut leader, mut backoff, waiter) = (None, MIN_PAUSE, Waiter::default());
+        let mut leader = None;
+        let mut backoff = Backoff::new(MIN_PAUSE, MAX_BACKOFF);
+        let waiter = Waiter::default();
         let marks = || {
             let (log, stable) = (partition.log(), partition.log().last_stable_offset());
             let copyable_end = log.segment_range(stable).map_or_else(|| log.closed_end(), |it| it.start);
@@ -127,7 +130,7 @@ impl Manager {
             };
             match Box::pin(self.round(partition, &mut leader)).await {
                 Ok(has_more) => {
-                    backoff = MIN_PAUSE;
+                    backoff.reset();
                     tokio::select! {
                         biased;
                         () = has_changed => {}
@@ -137,14 +140,13 @@ impl Manager {
                 }
                 Err(error) => {
                     tracing::debug!(%partition, %error, "a round of tiered storage has failed");
-                    if backoff >= LOGGED_BACKOFF && error.needs_log_line() {
+                    if backoff.failures() >= UNLOGGED_FAILURES && error.needs_log_line() {
                         self.remote.note_problem(&error);
                         LINE.say(self.remote.logs.clock.monotonic(), |left_out| {
                             tracing::warn!(%partition, %error, left_out, "tiered storage is behind; local segments stay");
                         });
                     }
-                    tasks::sleep(backoff).await;
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    tasks::sleep(backoff.next_delay(self.remote.logs.random.next_u64())).await;
                 }
             }
         }

@@ -13,7 +13,7 @@ use replicas::checkpoint::Checkpoint;
 use replicas::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
 use tokio::sync::Mutex;
-use types::{CONSUMER_OFFSETS, LeaderEpoch, Offset, canary};
+use types::{Backoff, CONSUMER_OFFSETS, LeaderEpoch, Offset, canary};
 
 use super::{Failure, OWNER_LEASE, RETRY_BACKOFF, Wal, first_active_broker, is_diskless, is_tiered, objects};
 
@@ -47,10 +47,11 @@ impl Wal {
 
     pub(super) async fn keep_metadata_backed_up(self: Arc<Self>) {
         let (cluster, interval) = (&self.logs.cluster, self.interval("vltava.backup.metadata.interval.ms"));
+        let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
         loop {
             let offset = cluster.published_offset();
             if !self.succeeded(self.back_up_metadata().await) {
-                tasks::sleep(4 * RETRY_BACKOFF).await;
+                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
                 continue;
             }
             // A partition becomes diskless before the image that says so is published.
@@ -104,8 +105,9 @@ impl Wal {
             // A partition becomes tiered before the image that says so is published.
             self.logs.cluster.reached(self.logs.cluster.applying_offset()).await;
             let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
+            let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
             while !self.succeeded(self.back_up_marks().await) {
-                tasks::sleep(4 * RETRY_BACKOFF).await;
+                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
             }
             waiting.into_iter().for_each(|it| _ = it.send(()));
             tasks::sleep(RETRY_BACKOFF).await;

@@ -16,7 +16,7 @@ use tiering::diskless::{NextUpload, Run};
 use tiering::wal::{Directory, ObjectId, Reference, Section, checksum};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
-use types::{NO_EPOCH, Offset};
+use types::{Backoff, NO_EPOCH, Offset};
 
 use super::{OWNER_LEASE, RETRY_BACKOFF, Wal};
 
@@ -226,12 +226,13 @@ impl Uploader {
         let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();
         let failures = AtomicUsize::new(0);
         let put = || async {
+            let mut backoff = Backoff::constant(RETRY_BACKOFF);
             while let Err(error) = wal.store.put_parts(&name, content.clone()).await {
                 tracing::debug!(%error, "cannot upload a WAL object; retrying");
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
-                tasks::sleep(RETRY_BACKOFF).await;
+                tasks::sleep(backoff.next_delay(wal.logs.random.next_u64())).await;
             }
         };
         let hedged = async {
@@ -259,10 +260,11 @@ impl Uploader {
     }
 
     async fn owned(&self, max_age: Duration) -> u64 {
+        let mut backoff = Backoff::constant(RETRY_BACKOFF);
         loop {
             match self.wal.incarnation(max_age).await {
                 Ok(incarnation) => return incarnation,
-                Err(_) => tasks::sleep(RETRY_BACKOFF).await,
+                Err(_) => tasks::sleep(backoff.next_delay(self.wal.logs.random.next_u64())).await,
             }
         }
     }

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::{Answer, Command};
-use runtime::Permit;
+use runtime::{Permit, Random};
 use tasks::BoxFuture;
-use types::{ErrorCode, Offset};
+use types::{Backoff, ErrorCode, Offset};
 use wire::Request;
 
 use crate::cluster::Cluster;
@@ -37,6 +37,7 @@ pub struct ControllerLink {
     forwarding: Pool,
     /// `request.timeout.ms`.
     timeout: Duration,
+    random: Random,
 }
 
 /// Where a request for the controller went.
@@ -59,6 +60,7 @@ impl ControllerLink {
             alter_partition: pool(1),
             forwarding: pool(MAX_FORWARDED),
             timeout,
+            random: peers.random.clone(),
         }
     }
 
@@ -121,7 +123,7 @@ impl ControllerLink {
 
     /// Repeats an attempt until the active controller responds, or this node is the active controller.
     async fn route<'a, T>(&self, attempt: impl Fn(Address) -> Attempt<'a, T>) -> Result<Routed<T>, ErrorCode> {
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             let active = self.kraft.active().wait_for(|active| *active != ActiveController::Unknown).await;
             let address = match &active {
@@ -141,8 +143,9 @@ impl ControllerLink {
                 Err(PeerError::Unsupported(_)) => return Err(ErrorCode::UnsupportedVersion),
                 Err(error) => tracing::debug!(%error, "a request to the active controller failed"),
             }
-            let is_replaced = tasks::timeout(backoff, replaced()).await.is_some();
-            backoff = if is_replaced { FIRST_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+            if tasks::timeout(backoff.next_delay(self.random.next_u64()), replaced()).await.is_some() {
+                backoff.reset();
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use observe::Seldom;
 use replication::{FetchSession, SessionFetch};
-use types::{ErrorCode, NodeId};
+use types::{Backoff, ErrorCode, NodeId};
 use wire::tags::REFERRAL_TAG;
 use wire::{Api, ApiVersionsRequest, FetchRequest, FetchResponse, Records, fetch_response};
 
@@ -186,8 +186,9 @@ impl Fetcher {
             tracing::warn!(leader = self.leader, %error, "cannot fetch from a leader; retrying");
         }
         if failures > 1 {
-            let backoff = (FIRST_BACKOFF * (1 << (failures - 2).min(16))).min(self.parts.options.max_backoff);
-            tasks::timeout(backoff, self.mailbox.changed.notified()).await;
+            let backoff = Backoff::new(FIRST_BACKOFF, self.parts.options.max_backoff);
+            let delay = backoff.delay(failures - 1, self.parts.peers.random.next_u64());
+            tasks::timeout(delay, self.mailbox.changed.notified()).await;
         }
     }
 

@@ -177,7 +177,7 @@ mod tests {
         let fetch = |leader: &Leader| {
             let mut allowance = Allowance::new(memory.clone());
             allowance.set_active(true);
-            let peers = Peers::new(1, Arc::new(*leader));
+            let peers = Peers::new(1, Arc::new(*leader), runtime::Random::seeded(1));
             async move {
                 let address = Address { host: "leader".into(), port: 1 };
                 let mut connection = peers.connect(Role::Broker, &address).await.unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
 use metadata::image::Partition as Registration;
 use metadata::{Answer, Command};
-use types::{NodeId, Uuid};
+use types::{Backoff, NodeId, Uuid};
 
 use super::Moves;
 use crate::directories::Directories;
@@ -21,12 +21,13 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
 pub async fn keep_reported(moves: Arc<Moves>) {
+    let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
         if report(&moves).await {
             tasks::sleep(PAUSE).await;
             moves.logs.partitions.activity().directories.notified().await;
         } else {
-            tasks::sleep(RETRY_INTERVAL).await;
+            tasks::sleep(backoff.next_delay(moves.logs.random.next_u64())).await;
         }
     }
 }

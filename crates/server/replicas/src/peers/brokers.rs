@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use config::Settings;
+use runtime::Random;
 use types::NodeId;
 use wire::Request;
 
@@ -19,11 +20,14 @@ pub struct BrokerClient {
     cluster: Cluster,
     listener: String,
     timeout: Duration,
+    /// The node's, for the jitter of retries.
+    pub random: Random,
 }
 
 impl BrokerClient {
     pub fn new(peers: Peers, cluster: Cluster, settings: &Settings) -> BrokerClient {
         BrokerClient {
+            random: peers.random.clone(),
             pool: Pool::new(peers, Role::Broker, MAX_IN_FLIGHT),
             cluster,
             listener: settings.listeners().inter_broker_name.clone(),

@@ -63,6 +63,10 @@ impl Transport for Foreign {
 impl Peers {
     /// Access to another cluster with a client's configuration.
     pub fn foreign(&self, config: &ClientConfig) -> Peers {
-        Peers { transport: self.transport.foreign(config), client_id: config.client_id.as_str().into() }
+        Peers {
+            transport: self.transport.foreign(config),
+            client_id: config.client_id.as_str().into(),
+            random: self.random.clone(),
+        }
     }
 }

@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::Settings;
 use metadata::ClusterImage;
+use runtime::Random;
 use tasks::BoxFuture;
 use types::{NodeId, Str};
 use wire::{Api, ApiVersionsResponse};
@@ -144,11 +145,13 @@ pub trait Link: Send {
 pub struct Peers {
     transport: Arc<dyn Transport>,
     client_id: Arc<str>,
+    /// The node's, for the jitter of retries.
+    pub random: Random,
 }
 
 impl Peers {
-    pub fn new(node: NodeId, transport: Arc<dyn Transport>) -> Peers {
-        Peers { transport, client_id: client_id(node).into() }
+    pub fn new(node: NodeId, transport: Arc<dyn Transport>, random: Random) -> Peers {
+        Peers { transport, client_id: client_id(node).into(), random }
     }
 
     /// Opens a connection. The caller limits the time.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use storage::Gaps;
 use tokio::sync::Notify;
+use types::Backoff;
 use wire::ReplicaQuery;
 use wire::tags::LOG_START_TAG;
 
@@ -31,6 +32,7 @@ fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
 }
 
 async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
+    let mut backoff = Backoff::constant(QUERY_RETRY_INTERVAL);
     loop {
         let noticed = in_state(scrubber, LaterStart::Noticed);
         if noticed.is_empty() {
@@ -43,7 +45,7 @@ async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
                 confirmed.notify_one();
             }
         }
-        tasks::sleep(QUERY_RETRY_INTERVAL).await;
+        tasks::sleep(backoff.next_delay(scrubber.logs.random.next_u64())).await;
     }
 }
 
@@ -72,6 +74,7 @@ async fn ask_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
 }
 
 async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
+    let mut backoff = Backoff::constant(VERIFY_RETRY_INTERVAL);
     loop {
         let lacking = in_state(scrubber, LaterStart::Confirmed);
         if lacking.is_empty() {
@@ -87,6 +90,6 @@ async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
                 partition.set_later_start(epoch, Some(LaterStart::Replaceable));
             }
         }
-        tasks::sleep(VERIFY_RETRY_INTERVAL).await;
+        tasks::sleep(backoff.next_delay(scrubber.logs.random.next_u64())).await;
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::{Gaps, Log, Patches, ScanFile, StorageError, Verified};
-use types::{NodeId, Offset, Uuid, canary};
+use types::{Backoff, NodeId, Offset, Uuid, canary};
 
 use super::{Scrubber, Unavailable, scan};
 use crate::partition::Partition;
@@ -27,7 +27,8 @@ const MAX_REST: Duration = Duration::from_secs(600);
 
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
     recheck_known(&scrubber).await;
-    let (found, mut backoff) = (&scrubber.logs.partitions.activity().corruption, MIN_BACKOFF);
+    let found = &scrubber.logs.partitions.activity().corruption;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     loop {
         let began = tasks::now();
         check_inherited_gaps(&scrubber).await;
@@ -36,12 +37,13 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
         }
         let rest = ((tasks::now() - began) * REST_FACTOR).min(MAX_REST);
         if list_and_save(&scrubber).await.is_empty() {
-            backoff = MIN_BACKOFF;
+            backoff.reset();
             found.notified().await;
         } else {
             // The first retries follow quickly, since most failures are a replica that is about to return.
-            tasks::timeout(if backoff < MAX_BACKOFF { backoff } else { backoff.max(rest) }, found.notified()).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            let least = if backoff.is_at_max() { rest } else { Duration::ZERO };
+            let delay = backoff.next_delay(scrubber.logs.random.next_u64()).max(least);
+            tasks::timeout(delay, found.notified()).await;
         }
         tasks::sleep(MIN_BACKOFF).await;
     }

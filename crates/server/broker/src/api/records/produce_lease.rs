@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use types::ErrorCode;
+use types::{Backoff, ErrorCode};
 
 use super::produce::Waiting;
 use crate::request::Context;
@@ -53,9 +53,10 @@ pub(super) async fn wait(
     let deadline = context.node.deadline_in(timeout_ms.max(MIN_TIMEOUT_MS));
     context.node.detector.lease.acks.delayed_responses.add(1);
     let is_rejecting = |it: &Waiting| it.on.term_to_append(None, false).is_err();
-    let (mut pause, mut rejecting_checks) = (FIRST_PAUSE, 0);
+    let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+    let mut rejecting_checks = 0;
     loop {
-        let is_late = tasks::now() >= deadline && pause == MAX_PAUSE;
+        let is_late = tasks::now() >= deadline && backoff.is_at_max();
         let gives_up = |it: &Waiting| {
             let is_rejected = rejecting_checks >= MAX_REJECTING_CHECKS && is_rejecting(it);
             is_rejected.then_some(ErrorCode::NotLeaderOrFollower).or(is_late.then_some(ErrorCode::RequestTimedOut))
@@ -63,7 +64,7 @@ pub(super) async fn wait(
         let Some(index) = check(context, &mut leased, &mut fail, gives_up) else { return };
         let undecided = &leased[index];
         rejecting_checks = if is_rejecting(undecided) { rejecting_checks + 1 } else { 0 };
+        let pause = backoff.next_delay(context.node.random.next_u64());
         tasks::timeout(pause, undecided.on.lease_decided(undecided.records)).await;
-        pause = (pause * 2).min(MAX_PAUSE);
     }
 }

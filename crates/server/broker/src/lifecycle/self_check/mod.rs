@@ -16,7 +16,7 @@ use controller::fitness::{Judge, Symptom};
 use replicas::partition::Diskless;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use types::{NO_OFFSET, Offset, Str, Uuid};
+use types::{Backoff, NO_OFFSET, Offset, Str, Uuid};
 use wire::fitness::{Cause, Problem, Stage};
 
 use self::disks::DiskCheck;
@@ -87,8 +87,8 @@ struct SelfCheck {
     in_question: BTreeMap<Cause, Duration>,
     /// The causes whose start has been logged.
     logged: Vec<Cause>,
-    /// When the clients are disconnected next, and the pause after that.
-    disconnect: Option<(Duration, Duration)>,
+    /// When the clients are disconnected next, and how often that has happened.
+    disconnect: Option<(Duration, u32)>,
 }
 
 impl SelfCheck {
@@ -236,10 +236,11 @@ impl SelfCheck {
         }
         self.disconnect = match self.disconnect {
             _ if !misleads => None,
-            None => Some((now, DISCONNECT_PAUSE)),
-            Some((due, pause)) if due <= now => {
+            None => Some((now, 0)),
+            Some((due, count)) if due <= now => {
                 self.node.memory.connections.close_clients();
-                Some((now + pause, pause * 2))
+                let pause = Backoff::new(DISCONNECT_PAUSE, Duration::MAX).exact_delay(count + 1);
+                Some((now + pause, count + 1))
             }
             waiting => waiting,
         };

@@ -15,7 +15,7 @@ use replicas::peers::BrokerClient;
 use shares::coordinator::{Answer, Command, Operation, OrderId, PartitionView, ShareKey, ShareState};
 use tasks::Group;
 use tokio::time::Instant;
-use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
+use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
 
 use super::host::Host;
 use super::{ShareCoordinators, Terms, partition_of};
@@ -139,7 +139,8 @@ impl Persister {
         {
             return Ok(ShareState::default());
         }
-        let (name, mut backoff) = (key.to_string(), FIRST_BACKOFF);
+        let name = key.to_string();
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         while is_wanted() {
             let place = coordinator_of(&self.cluster.image(), &name);
             let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != place);
@@ -160,8 +161,9 @@ impl Persister {
                 Err(code) if self.is_retriable(key, code) => {}
                 result => return result,
             }
-            let has_moved = tasks::timeout(backoff, moved()).await.is_some();
-            backoff = if has_moved { FIRST_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
+            if tasks::timeout(backoff.next_delay(self.brokers.random.next_u64()), moved()).await.is_some() {
+                backoff.reset();
+            }
         }
         Err(ErrorCode::CoordinatorNotAvailable)
     }

@@ -25,7 +25,7 @@ use replicas::partition::{Durability, Partition};
 use runtime::Disk;
 use tiering::wal::Key;
 use tokio::sync::Notify;
-use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, canary};
+use types::{Backoff, CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, canary};
 
 use super::{Failure, RETRY_BACKOFF, Wal, first_own_producer_id};
 
@@ -151,6 +151,7 @@ impl Wal {
     }
 
     pub(super) async fn keep_rebuilding(self: Arc<Self>) {
+        let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
         loop {
             let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect();
             if pending.is_empty() {
@@ -160,7 +161,7 @@ impl Wal {
                 LINE.say(self.logs.clock.monotonic(), |_| {
                     tracing::warn!(%error, partitions = self.rebuilds.count(), "cannot rebuild partitions from the bucket; they stay unavailable, and the broker retries");
                 });
-                tasks::sleep(4 * RETRY_BACKOFF).await;
+                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
             }
         }
     }
