@@ -13,7 +13,8 @@ from results import Result
 from tools import DEBIAN, Method, Tool, missing_tools
 
 LIBRARIES = """The steps keep their Python, Java and JavaScript libraries and Helm in target and in interop.
-Cargo, Maven, Go, npm, pip and micromamba also fill their download caches in your home directory."""
+Cargo, Maven, Go, npm, pip and micromamba also fill their download caches in your home directory.
+rustup may install the toolchain of rust-toolchain.toml there, and with --long two more targets."""
 
 # Debian's commands for Chromium are scripts with absolute paths, so the programs in this folder come first.
 PROGRAM_FOLDERS = ("usr/lib/chromium", "usr/bin", "usr/sbin", "bin", "sbin")

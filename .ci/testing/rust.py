@@ -98,8 +98,7 @@ class Tests:
         for binary in self.binaries:
             if binary not in isolated:
                 self.libtest(binary)
-        if skipped.exists():
-            self.read_skips(skipped)
+        read_skips(skipped, self.result)
 
     def nextest(self, binaries: Sequence[Artifact], on_compiled: Callable[[], None]) -> None:
         profile = "long" if self.includes_ignored else "default"
@@ -134,11 +133,13 @@ class Tests:
         code = self.result.terminal.run(command, cwd=binary.package, env=env, stdout=report)
         self.result.read_reports(code, [report], lambda _: name, is_libtest=True)
 
-    def read_skips(self, file: Path) -> None:
-        tests = defaultdict(list)
-        for line in sorted(set(file.read_text().splitlines())):
-            test, _, reason = line.partition(": ")
-            tests[reason].append(test)
-        for reason, names in tests.items():
-            more = f" and {len(names) - 1} more" if len(names) > 1 else ""
-            self.result.skips.append(f"{self.result.name}/{names[0]}{more}: {with_remedy(reason)}")
+
+def read_skips(file: Path, result: Result) -> None:
+    """Reads the file that VLTAVA_SKIPPED names. It exists only if a test was skipped."""
+    tests = defaultdict(list)
+    for line in sorted(set(file.read_text().splitlines() if file.exists() else [])):
+        test, _, reason = line.partition(": ")
+        tests[reason].append(test)
+    for reason, names in tests.items():
+        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+        result.skips.append(f"{result.name}/{names[0]}{more}: {with_remedy(reason)}")

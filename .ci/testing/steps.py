@@ -186,10 +186,13 @@ def fuzz(_: Run, result: Result) -> None:
         result.skip("the nightly toolchain is not installed; run `rustup toolchain install nightly`")
 
 
-def canaries(_: Run, result: Result) -> None:
-    tests = ["cargo", "test", "--locked", "-p", "vltava", "--features", "canaries", "--test", "cli"]
+def canaries(run: Run, result: Result) -> None:
+    skipped = run.scratch / "canaries.skipped"
+    tests = ["env", f"VLTAVA_SKIPPED={skipped}",
+             "cargo", "test", "--locked", "-p", "vltava", "--features", "canaries", "--test", "cli"]
     if result.check([*tests, "canaries::", "--", "--nocapture"]):
         result.check([*tests, "--", "--ignored", "while_the_clock_jumps"])
+    rust.read_skips(skipped, result)
 
 
 def elsewhere(target: str) -> Callable[[Run, Result], object]:

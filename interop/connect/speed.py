@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures Vltava's Connect worker beside Apache's worker with Debezium, and prints a Markdown table.
 
     interop/run connect-speed

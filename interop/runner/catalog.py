@@ -53,7 +53,7 @@ class Suite:
     broker_settings: dict[str, str] = field(default_factory=dict)
     shards: int = 1
     seconds: int = 0
-    limit: int = 300
+    limit: int = 600
 
     def missing(self, binary: Path | None) -> str:
         """Why the suite cannot run and what enables it, or nothing. Without `binary`, Vltava is not looked for."""

@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """Measures this project's client beside librdkafka: the same work, with the same settings, in turns, against one broker.
 
-    BOOTSTRAP=127.0.0.1:9092 VLTAVA=target/release/vltava python3 interop/speed/compare.py
+    interop/run client-speed
 
 In each round both write a topic of their own, and both read what this project's client has written. Records are counted by the
 programs, and those of each topic by the broker. Time runs from the first record on; processor time is that of the client's whole process,

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures the Streams library beside Kafka Streams, and prints Markdown tables.
 
     interop/run streams-speed
