@@ -46,7 +46,8 @@ pub const GAP_LIMITS_TAG: u32 = 10_043;
 /// A partition of FetchResponse, ReplicaQuery and ReplicaReport: a log start offset and the last deletion.
 pub const LOG_START_TAG: u32 = 10_046;
 /// PartitionChangeRecord: empty, and present if the elected replica has all committed records. PartitionRecord: the
-/// leader epoch since which all elections were clean, as an int32.
+/// leader epoch since which all elections were clean, as an int32. A byte follows that is 1 if that epoch's election
+/// was doubtful. Earlier versions omit it.
 pub const CLEAN_ELECTION_TAG: u32 = 10_047;
 /// A log in LogReportData: the leader epoch of its last deletion of records, as an int32.
 pub const DELETION_TAG: u32 = 10_048;

@@ -2,13 +2,14 @@
 //!
 //! A leader from the live ISR has all committed records, under any controller. After an outage, only a replica that
 //! has run ever since or was shut down cleanly is certain to, and a tagged field of the election's record says so.
-//! A snapshot keeps [`Partition::clean_since`] and [`Partition::has_doubtful_election`] in the same field. Kafka skips both.
+//! A snapshot keeps [`Partition::clean_since`] and [`Partition::has_doubtful_election`] in the same field. Kafka skips
+//! the field in both records.
 
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE};
 use wire::tags::CLEAN_ELECTION_TAG;
 
-use super::{NO_LEADER_CHANGE, Partition};
+use super::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition};
 
 /// The record elects a replica that is known to have all committed records.
 pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
@@ -17,9 +18,19 @@ pub(crate) fn mark_complete(record: &mut PartitionChangeRecord) {
 
 /// Could the leader that this record elects lack committed records?
 pub(super) fn is_doubtful(before: &Partition, record: &PartitionChangeRecord) -> bool {
-    let is_from_isr = before.has_leader() && before.isr.contains(&record.leader);
+    let is_in_sync = before.isr.contains(&record.leader) || completes_reassignment(before, record);
+    let is_from_isr = before.has_leader() && is_in_sync;
     let is_complete = record.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == CLEAN_ELECTION_TAG);
     ![NO_LEADER_CHANGE, NO_NODE].contains(&record.leader) && !is_from_isr && !is_complete
+}
+
+/// Does the record elect a new replica because it has caught up? One record then adds it to the ISR, completes the
+/// reassignment and replaces the removed leader.
+fn completes_reassignment(before: &Partition, record: &PartitionChangeRecord) -> bool {
+    let state = LeaderRecoveryState::from_code(record.leader_recovery_state).unwrap_or(before.leader_recovery_state);
+    before.adding_replicas.contains(&record.leader)
+        && record.adding_replicas.as_ref().is_some_and(Vec::is_empty)
+        && state == LeaderRecoveryState::Recovered
 }
 
 /// Returns `clean_since` and `has_doubtful_election`. Without the field, nothing is known about the earlier elections.
@@ -62,5 +73,30 @@ mod tests {
             assert_eq!(read(&plain), (partition.leader_epoch, false), "a snapshot of Apache Kafka");
             assert_eq!(read(&write(&partition, plain)), (expected, expected > 0));
         }
+    }
+
+    #[test]
+    fn new_replica_that_completes_a_reassignment_is_elected_cleanly() {
+        let before = Partition::from_record(&PartitionRecord {
+            replicas: vec![3, 2, 1],
+            adding_replicas: vec![3],
+            removing_replicas: vec![1],
+            isr: vec![1, 2],
+            leader: 1,
+            ..Default::default()
+        });
+        let completion = PartitionChangeRecord {
+            replicas: Some(vec![3, 2]),
+            adding_replicas: Some(Vec::new()),
+            removing_replicas: Some(Vec::new()),
+            isr: Some(vec![2, 3]),
+            leader: 3,
+            ..Default::default()
+        };
+        assert!(!is_doubtful(&before, &completion));
+        assert!(is_doubtful(&Partition { leader: NO_NODE, ..before.clone() }, &completion));
+        assert!(is_doubtful(&before, &PartitionChangeRecord { adding_replicas: None, ..completion.clone() }));
+        let leader_recovery_state = LeaderRecoveryState::Recovering.code();
+        assert!(is_doubtful(&before, &PartitionChangeRecord { leader_recovery_state, ..completion }));
     }
 }
