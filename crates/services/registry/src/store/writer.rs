@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::Random;
 use serde_json::Value;
 use types::Backoff;
 use vltava_client::{ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError};
@@ -91,14 +90,17 @@ impl Store {
     }
 
     async fn write_with_retries(&self, caller: &Caller, command: Arc<Command>) -> Result<Value> {
-        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut failures = 0;
         loop {
             match self.attempt(caller, &command).await {
                 Ok(response) => return Ok(response),
                 Err(Failure::Other(error)) => return Err(error),
-                Err(Failure::Fenced) => {}
+                Err(Failure::Fenced) => failures += 1,
             }
-            tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
+            // Two registries that retry at nearly the same time fence each other again, so all of the delay is random.
+            let [fraction] = runtime::random_bytes();
+            tokio::time::sleep(backoff.exact_delay(failures) * u32::from(fraction) / u32::from(u8::MAX)).await;
         }
     }
 
