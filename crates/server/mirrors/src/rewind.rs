@@ -67,7 +67,8 @@ fn save_and_truncate(
 
 /// Returns false if the copy is incomplete.
 fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offset) -> Result<bool, StorageError> {
-    let (from, log_end) = (offset.max(partition.log_start()), partition.log_end());
+    let from = offset.max(partition.log_start());
+    let log_end = partition.log_end();
     if from < log_end {
         let (copy, omitted_bytes) = directory.keep_copy(partition.log(), from, Truncation::Committed)?;
         if omitted_bytes > 0 {
