@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use batch::BatchBuilder;
 use runtime::Clock;
@@ -12,7 +13,10 @@ use wire::{
     ProduceRequest, Request, TxnOffsetCommitRequest, add_partitions_to_txn_request, txn_offset_commit_request,
 };
 
-use crate::{Client, eventually};
+use crate::Client;
+
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why something did not work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,13 +94,18 @@ impl TransactionalProducer {
         let mut producer = TransactionalProducer::connect(address, id, versions).await;
         producer.find().await.expect("a coordinator");
         // A broker that has just started may still be loading the coordinator's partition.
-        let mut result = Ok(());
-        eventually("a loaded coordinator", async || {
-            result = producer.init().await;
-            result != Err(Trouble::Refused(ErrorCode::CoordinatorLoadInProgress))
-        })
-        .await;
-        result.expect("a producer id");
+        // With the async closure of `eventually`, callers could not spawn this future.
+        let initialized = tokio::time::timeout(LOAD_TIMEOUT, async {
+            loop {
+                match producer.init().await {
+                    Err(Trouble::Refused(ErrorCode::CoordinatorLoadInProgress)) => {
+                        tokio::time::sleep(LOAD_POLL_INTERVAL).await
+                    }
+                    result => return result,
+                }
+            }
+        });
+        initialized.await.expect("a loaded coordinator").expect("a producer id");
         producer
     }
 
