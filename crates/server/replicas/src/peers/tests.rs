@@ -60,11 +60,7 @@ fn address() -> Address {
 async fn slow_response_fails_only_when_its_bytes_stop() {
     for (seconds, expected) in [(20, None), (10, Some(PeerError::TimedOut)), (0, Some(PeerError::TimedOut))] {
         let (delay, trickles_for) = (Duration::from_secs(20), Duration::from_secs(seconds));
-        let peers = Peers::new(
-            1,
-            Arc::new(SlowPeer { delay, trickles_for, ..SlowPeer::default() }),
-            runtime::Random::seeded(1),
-        );
+        let peers = Peers::new(1, Arc::new(SlowPeer { delay, trickles_for, ..SlowPeer::default() }), Random::seeded(1));
         let mut connection = peers.connect(Role::Broker, &address()).await.unwrap();
         connection.send(0, &ApiVersionsRequest::default()).await.unwrap();
         let result = connection
@@ -78,7 +74,7 @@ async fn slow_response_fails_only_when_its_bytes_stop() {
 async fn pool_replaces_an_idle_connection_that_does_not_respond() {
     for (delay_ms, dials) in [(1, 1), (3_600_000, 2)] {
         let peer = SlowPeer { delay: Duration::from_millis(delay_ms), ..SlowPeer::default() };
-        let pool = Pool::new(Peers::new(1, Arc::new(peer.clone()), runtime::Random::seeded(1)), Role::Broker, 1);
+        let pool = Pool::new(Peers::new(1, Arc::new(peer.clone()), Random::seeded(1)), Role::Broker, 1);
         for _ in 0..2 {
             pool.release(pool.lease(&address()).await.unwrap());
             sleep(Duration::from_secs(10)).await;
