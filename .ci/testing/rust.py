@@ -130,7 +130,12 @@ class Tests:
             command.append("--include-ignored")
         # The harness writes JUnit XML only with RUSTC_BOOTSTRAP, which no compiler sees here.
         env = {**self.env, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(binary.package)}
-        code = self.result.terminal.run(command, cwd=binary.package, env=env, stdout=report)
+        # The tests' servers inherit standard error. A pipe would make this step wait until they have cleaned up.
+        errors = report.with_suffix(".log")
+        redirected = ["sh", "-c", 'exec "$@" 2>"$0"', str(errors), *command]
+        code = self.result.terminal.run(redirected, cwd=binary.package, env=env, stdout=report)
+        if text := errors.read_text(errors="replace").strip():
+            self.result.terminal.print(text)
         self.result.read_reports(code, [report], lambda _: name, is_libtest=True)
 
 
