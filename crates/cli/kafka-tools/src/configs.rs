@@ -245,7 +245,10 @@ impl Configs {
             (None, Some(file)) => properties(file)?.into_iter().collect(),
             (None, None) => BTreeMap::new(),
         };
-        let legal = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        // Vltava's loggers are module paths, such as `broker::fetchers`.
+        let names_loggers = self.broker_logger.is_some() || self.entity_type.iter().any(|it| it == "broker-loggers");
+        let punctuation = if names_loggers { "._-:" } else { "._-" };
+        let legal = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it));
         if let Some(key) = added.keys().find(|key| !legal(key)) {
             return Err(Failure::new(format!("Invalid character found for config key: {key}")));
         }

@@ -49,8 +49,8 @@ pub fn warn(message: &str) {
 
 /// Says on standard error how far things are.
 pub fn note(message: &str) {
-    // Nobody listens: there is nobody to tell either.
-    let _ = writeln!(io::stderr(), "{message}");
+    // One write, so that stdout cannot get between the message and its line end. A failure cannot be reported.
+    let _ = io::stderr().write_all(format!("{message}\n").as_bytes());
 }
 
 fn say(word: &str, message: &str) {
