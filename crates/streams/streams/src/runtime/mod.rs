@@ -22,6 +22,11 @@ mod clients {
 
     #[cfg(test)]
     pub(super) use super::simulation::{Admin, Consumer, ConsumerRecords, CoordinatorLink, Producer};
+
+    /// The random number for a backoff. It is fixed in the simulation, where a seed must repeat its run.
+    pub(super) fn jitter() -> u64 {
+        if cfg!(test) { u64::MAX / 2 } else { ::runtime::Random::system().next_u64() }
+    }
 }
 mod config;
 mod error;

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use runtime::Random;
 use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
@@ -16,7 +15,7 @@ use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberErro
 use wire::JoinGroupResponse;
 
 use super::{MAX_RETRY_BACKOFF, Member, RETRY_BACKOFF};
-use crate::runtime::clients::Admin;
+use crate::runtime::clients::{Admin, jitter};
 use crate::runtime::error::Fault;
 use crate::runtime::topics;
 
@@ -107,7 +106,7 @@ pub(super) async fn leave(group: &ClassicMember) -> Result<(), Fault> {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
     loop {
         match group.leave("the stream thread is stopping").await {
-            Err(MemberError::Retriable(_)) => tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await,
+            Err(MemberError::Retriable(_)) => tokio::time::sleep(backoff.next_delay(jitter())).await,
             result => return result.map_err(|error| Fault::rejected(&error)),
         }
     }
@@ -150,7 +149,7 @@ impl Classic<'_> {
             Err(MemberError::Lost(code)) => self.member.lose(code).await,
             Err(MemberError::Retriable(reason)) => {
                 tracing::debug!(reason, "cannot reach the group coordinator");
-                tokio::time::sleep(self.backoff.next_delay(Random::system().next_u64())).await;
+                tokio::time::sleep(self.backoff.next_delay(jitter())).await;
             }
             Err(MemberError::Rejected(code @ ErrorCode::FencedInstanceId)) => {
                 let remedy = "Another instance uses a copy of this `state.dir`; start one with an empty directory.";

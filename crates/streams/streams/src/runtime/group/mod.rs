@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::Random;
 use streams_plan::Assignment;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -19,7 +18,7 @@ use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, Error
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
 
-use super::clients::CoordinatorLink;
+use super::clients::{CoordinatorLink, jitter};
 use super::error::Fault;
 use super::instance::Instance;
 use super::{GroupProtocol, StreamsError};
@@ -203,7 +202,7 @@ async fn send_counted<R: Request>(
             Err(fault) => return Err(fault),
         }
         *retries += 1;
-        tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
+        tokio::time::sleep(backoff.next_delay(jitter())).await;
     }
 }
 

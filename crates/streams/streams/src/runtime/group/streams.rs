@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use runtime::Random;
 use streams_plan::{Assignment, Subtopology, TaskId};
 use tokio::time::Instant;
 use types::Backoff;
@@ -18,7 +17,7 @@ use wire::{
 
 use super::{Member, RETRY_BACKOFF, send, send_counted};
 use crate::runtime::StreamsError;
-use crate::runtime::clients::Admin;
+use crate::runtime::clients::{Admin, jitter};
 use crate::runtime::error::Fault;
 use crate::runtime::routing::Hosts;
 use crate::runtime::topics;
@@ -46,7 +45,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             return Ok("the brokers do not support streams groups".to_owned());
         }
         match Fault::from(error) {
-            Fault::Retry(_) => tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await,
+            Fault::Retry(_) => tokio::time::sleep(backoff.next_delay(jitter())).await,
             fault => return Err(fault),
         }
     }
