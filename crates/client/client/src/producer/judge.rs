@@ -39,8 +39,7 @@ impl Sender {
 
     fn written(&mut self, place: usize, serial: u64, base_offset: Option<i64>, log_append_time_ms: i64) {
         let base_offset = base_offset.filter(|offset| *offset >= 0);
-        if let Some(batch) = self.windows[place].remove(serial) {
-            self.windows[place].acknowledged(&batch, base_offset);
+        if let Some(batch) = self.windows[place].acknowledge(serial, base_offset) {
             self.shared.accumulator.reuse(batch.bytes);
         }
         let log_append_time_ms = Some(log_append_time_ms).filter(|time| *time >= 0);
@@ -169,6 +168,7 @@ impl Sender {
                 state: BatchState::Retry(Instant::now()),
                 leader_epoch: whole.leader_epoch,
                 renumbered: whole.renumbered,
+                overtaken_by: whole.overtaken_by,
                 last_error: None,
                 _permit: whole._permit.clone(),
             };

@@ -36,6 +36,9 @@ pub(super) struct SentBatch {
     pub(super) leader_epoch: LeaderEpoch,
     /// True if it has got a new sequence number since it was last sent.
     pub(super) renumbered: bool,
+    /// The later batches that were acknowledged before this one. A broken connection can report its failure after a new
+    /// one has delivered responses.
+    pub(super) overtaken_by: usize,
     /// What the last attempt failed with.
     pub(super) last_error: Option<SendError>,
     pub(super) _permit: Arc<Permit>,
@@ -114,7 +117,9 @@ impl Window {
         // refused where the topic is so new that its leader does not know of it yet.
         let most = if identity != Identity::NONE && self.last_acked_offset.is_none() { 1 } else { most };
         let old_numbers = self.identity != identity && !self.batches.is_empty();
-        if self.batches.len() >= most || self.unresolved || old_numbers { Next::Blocked } else { Next::New }
+        // A broker recognizes a retry only among a producer's last five batches, acknowledged ones included.
+        let since_front = self.batches.len() + self.batches.front().map_or(0, |batch| batch.overtaken_by);
+        if since_front >= most || self.unresolved || old_numbers { Next::Blocked } else { Next::New }
     }
 
     /// The number for a new batch of so many records under this identity. Numbers begin at 0 under a new one.
@@ -141,6 +146,7 @@ impl Window {
             batch.base_sequence = self.next_sequence;
             self.next_sequence = increment_sequence(self.next_sequence, batch.count);
             batch.renumbered = true;
+            batch.overtaken_by = 0;
             // The bytes are a batch that this client has built: they can be read.
             if let Ok(bytes) = batch::with_producer(&batch.bytes, identity.id, identity.epoch, batch.base_sequence) {
                 batch.bytes = bytes;
@@ -159,13 +165,17 @@ impl Window {
         self.batches.remove(place)
     }
 
-    /// A batch was written.
-    pub(super) fn acknowledged(&mut self, batch: &SentBatch, base_offset: Option<i64>) {
-        if self.identity != Identity::NONE {
+    /// Takes out a batch that was written.
+    pub(super) fn acknowledge(&mut self, serial: u64, base_offset: Option<i64>) -> Option<SentBatch> {
+        let index = self.batches.iter().position(|batch| batch.serial == serial)?;
+        let batch = self.batches.remove(index)?;
+        self.batches.range_mut(..index).for_each(|earlier| earlier.overtaken_by += 1);
+        if self.identity != Identity::NONE && batch.overtaken_by == 0 {
             self.last_acked_sequence = Some(increment_sequence(batch.base_sequence, batch.count - 1));
         }
         let last = base_offset.map(|base| base + i64::from(batch.count) - 1);
         self.last_acked_offset = self.last_acked_offset.max(last);
+        Some(batch)
     }
 
     /// Follows this number the last acknowledged one?
@@ -222,6 +232,7 @@ mod tests {
             state,
             leader_epoch: window.leader_epoch,
             renumbered: false,
+            overtaken_by: 0,
             last_error: None,
             _permit: Arc::new(permit),
         });
@@ -239,8 +250,7 @@ mod tests {
         window.find(1).expect("there").state = BatchState::Retry(later);
         assert_eq!(window.next(now, 5, US), Next::Later(later));
         assert_eq!(window.next(later, 5, US), Next::Again);
-        let first = window.remove(1).expect("there");
-        window.acknowledged(&first, Some(40));
+        window.acknowledge(1, Some(40)).expect("there");
         assert_eq!(window.next(later, 5, US), Next::Again);
         assert!(window.is_next_acknowledged(2) && !window.is_next_acknowledged(3));
     }
@@ -257,13 +267,29 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_batch_with_a_late_failure_stays_among_the_last_five() {
+        let (mut window, now) = (window(), Instant::now());
+        send(&mut window, 0, 1, BatchState::Sent);
+        window.acknowledge(0, Some(0)).expect("there");
+        send(&mut window, 1, 1, BatchState::Sent);
+        for serial in 2..=5 {
+            assert_eq!(window.next(now, 5, US), Next::New);
+            send(&mut window, serial, 1, BatchState::Sent);
+            window.acknowledge(serial, Some(serial as i64)).expect("there");
+        }
+        assert_eq!(window.next(now, 5, US), Next::Blocked);
+        window.acknowledge(1, Some(1)).expect("there");
+        assert_eq!(window.next(now, 5, US), Next::New);
+        assert!(window.is_next_acknowledged(6));
+    }
+
+    #[tokio::test]
     async fn nothing_overtakes_the_first_batch() {
         let (mut window, now) = (window(), Instant::now());
         send(&mut window, 1, 2, BatchState::Sent);
         assert_eq!(window.next(now, 5, US), Next::Blocked);
         assert_eq!(window.next(now, 5, Identity::NONE), Next::Blocked, "old numbers are under way");
-        let first = window.remove(1).expect("there");
-        window.acknowledged(&first, Some(0));
+        window.acknowledge(1, Some(0)).expect("there");
         send(&mut window, 2, 2, BatchState::Sent);
         assert_eq!(window.next(now, 5, US), Next::New);
     }
@@ -274,8 +300,7 @@ mod tests {
         send(&mut window, 1, 2, BatchState::Sent);
         send(&mut window, 2, 3, BatchState::Sent);
         assert_eq!(window.next_sequence, 5);
-        let first = window.remove(1).expect("there");
-        window.acknowledged(&first, Some(0));
+        window.acknowledge(1, Some(0)).expect("there");
         let bumped = US.bumped().expect("many are left");
         assert_eq!(window.next(Instant::now(), 5, bumped), Next::Blocked, "old numbers are under way");
         window.renumber(bumped);

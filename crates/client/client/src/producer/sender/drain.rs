@@ -101,6 +101,7 @@ impl Sender {
             state: BatchState::Sent,
             leader_epoch: window.leader_epoch,
             renumbered: false,
+            overtaken_by: 0,
             last_error: None,
             _permit: Arc::new(permit),
         });
