@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime"]),
     (1, &["wire", "batch", "config", "observe", "machine", "tasks"]),
-    (2, &["records", "security", "tls", "http-client", "streams-plan"]),
+    (2, &["records", "security", "tls", "http-client", "streams-plan", "conditions"]),
     (
         3,
         &[
@@ -189,7 +189,7 @@ const BROKER: Layers = &[
     &["authentication", "authorization", "telemetry"],
     &["activity", "config_rules", "publish"],
     &["node"],
-    &["request", "gauges", "http"],
+    &["request", "gauges", "http", "survey"],
     &["api"],
     &["router"],
     &["lifecycle"],
@@ -242,6 +242,7 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const COMMANDS: Layers = &[
+    &["conditions"],
     &["groups", "quorum", "schemas", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features", "log", "logdirs",
       "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],

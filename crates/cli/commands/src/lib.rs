@@ -9,6 +9,7 @@ pub mod bench;
 pub mod certs;
 pub mod cluster;
 pub mod completion;
+pub mod conditions;
 pub mod configs;
 pub mod features;
 pub mod groups;

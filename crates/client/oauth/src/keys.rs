@@ -43,6 +43,8 @@ pub struct Keys {
     times: KeyTimes,
     least_between: Duration,
     current: ArcSwap<KeySet>,
+    /// Why the last attempt to read them failed.
+    failure: ArcSwap<Option<String>>,
     /// Somebody wants them read before their time.
     wanted: Notify,
     /// How often they were read, or could not be.
@@ -63,6 +65,7 @@ impl Keys {
             times,
             least_between: LEAST_BETWEEN,
             current: ArcSwap::default(),
+            failure: ArcSwap::default(),
             wanted: Notify::new(),
             readings: watch::Sender::new(0),
         }
@@ -77,6 +80,11 @@ impl Keys {
     /// The keys as they were read last.
     pub fn now(&self) -> Arc<KeySet> {
         self.current.load_full()
+    }
+
+    /// Why [`keep_current`](Keys::keep_current) could not read the keys at its last attempt.
+    pub fn failure(&self) -> Option<String> {
+        Option::clone(&self.failure.load())
     }
 
     /// A token names a key that is not there. Returns when they have been read once more, or could not be.
@@ -126,6 +134,7 @@ impl Keys {
                     backoff.next_delay(Random::system().next_u64())
                 }
             };
+            self.failure.store(Arc::new(last_error.clone()));
             // This reading is the one that was wanted until now.
             tokio::select! {
                 biased;

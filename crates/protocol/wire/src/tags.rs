@@ -60,6 +60,10 @@ pub const GROUPS_OF_TOPIC_TAG: u32 = 10_051;
 pub const EXCLUDED_TOPICS_TAG: u32 = 10_052;
 /// DescribeActivityRequest: empty. The response: the caller's principal.
 pub const PRINCIPAL_TAG: u32 = 10_053;
+/// DescribeActivityRequest: the subject whose conditions the caller wants, as JSON. The response: their listing, as JSON.
+pub const CONDITIONS_TAG: u32 = 10_054;
+/// DescribeActivityRequest: a service's report of its conditions, as JSON.
+pub const CONDITIONS_REPORT_TAG: u32 = 10_055;
 
 /// RemoteLogSegmentMetadataRecord and its update: the writer's leader epoch, as an int64.
 pub const SEGMENT_LEADER_EPOCH_TAG: u32 = 10_100;

@@ -22,6 +22,7 @@ mod request;
 mod router;
 #[cfg(test)]
 mod simulation;
+mod survey;
 mod telemetry;
 
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};

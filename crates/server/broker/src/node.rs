@@ -1,10 +1,12 @@
 //! `Node`: what every handler can reach. Every process has a `Node`; one with the broker role also has a `Broker`. The
 //! controller role is in `kraft`, because it exists only while this node leads the quorum.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use conditions::{Conditions, Raiser};
 use config::Settings;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
@@ -15,6 +17,7 @@ use mirrors::Mirrors;
 use object_storage::remote::Remote;
 use object_storage::wal::Wal;
 use observe::Loggers;
+use parking_lot::Mutex;
 use replicas::cluster::Cluster;
 use replicas::compaction::Compaction;
 use replicas::controller_link::ControllerLink;
@@ -73,6 +76,8 @@ pub(crate) struct Node {
     pub(crate) doors: Arc<[Arc<Door>]>,
     pub(crate) loggers: Loggers,
     pub(crate) metrics: Metrics,
+    pub(crate) conditions: Conditions,
+    pub(crate) surveyed: Surveyed,
     pub(crate) activity: RecentActivity,
     pub(crate) cluster: Cluster,
     pub(crate) kraft: Kraft,
@@ -90,6 +95,30 @@ pub(crate) struct Node {
     pub(crate) full_disk_warned_ms: AtomicI64,
     /// Why the node cannot go on.
     pub(crate) failed: Arc<Watched<Option<String>>>,
+}
+
+/// The conditions that `survey` finds in the node's state.
+#[derive(Debug)]
+pub(crate) struct Surveyed {
+    pub(crate) fitness: Raiser,
+    pub(crate) logs: Raiser,
+    pub(crate) strays: Raiser,
+    pub(crate) missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
+}
+
+/// An internal topic that could not be created.
+#[derive(Debug)]
+pub(crate) struct MissingTopic {
+    pub(crate) needed_at: Duration,
+    /// Holds its condition.
+    pub(crate) raiser: Raiser,
+}
+
+impl Surveyed {
+    pub(crate) fn new(conditions: &Conditions) -> Surveyed {
+        let [fitness, logs, strays] = std::array::from_fn(|_| conditions.raiser());
+        Surveyed { fitness, logs, strays, missing_topics: Mutex::default() }
+    }
 }
 
 /// The parts of a node with the broker role.
@@ -136,6 +165,28 @@ impl Node {
     /// All replicas on this node.
     pub(crate) fn all_partitions(&self) -> Vec<Arc<Partition>> {
         self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()
+    }
+
+    /// For each kind of state: its name in the metrics, its bytes, and the key that limits them.
+    pub(crate) fn memory_use(&self) -> [(&'static str, usize, &'static str); 10] {
+        // A controller-only node has no coordinators.
+        let (members, offsets, transactions) = self.broker.as_ref().map_or((0, 0, 0), |broker| {
+            let groups = broker.groups.usage();
+            (groups.member_bytes(), groups.offset_bytes(), broker.markers.remembered().get())
+        });
+        let fetched = self.broker.as_ref().map_or(0, |it| it.fetchers.memory_bytes());
+        [
+            ("metadata", self.cluster.image().entry_bytes(), "vltava.metadata.memory.bytes"),
+            ("members", members, "vltava.group.memory.bytes"),
+            ("offsets", offsets, "vltava.offset.memory.bytes"),
+            ("transactions", transactions, "vltava.transaction.memory.bytes"),
+            ("shares", self.broker.as_ref().map_or(0, |it| it.share_partitions.bytes()), "vltava.share.memory.bytes"),
+            ("telemetry", self.broker.as_ref().map_or(0, |it| it.telemetry.bytes()), "vltava.telemetry.memory.bytes"),
+            ("producers", self.memory.logs.producer_bytes(), "vltava.producer.memory.bytes"),
+            ("indexes", self.memory.logs.index_bytes() + self.memory.logs.tail_bytes(), "vltava.index.memory.bytes"),
+            ("replica_fetches", fetched, "vltava.replica.fetch.memory.bytes"),
+            ("connections", self.memory.connections.used(), "vltava.connection.memory.bytes"),
+        ]
     }
 
     /// Reports that the node cannot go on.

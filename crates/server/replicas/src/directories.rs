@@ -188,6 +188,15 @@ impl Directories {
         !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))
     }
 
+    /// The logs that are corrupt and out of use, each with its directory, in order.
+    pub fn damaged_paths(&self) -> Vec<(TopicPartition, std::path::PathBuf)> {
+        let path = |name: &TopicPartition, index| Some(self.at(index)?.path().join(name.to_string()));
+        let damaged = self.damaged.lock();
+        let mut all: Vec<_> = damaged.iter().filter_map(|(name, &at)| Some((name.clone(), path(name, at)?))).collect();
+        all.sort_unstable();
+        all
+    }
+
     /// The partitions whose logs are corrupt and out of use, in order.
     pub fn damaged(&self) -> Vec<TopicPartition> {
         let mut names: Vec<_> = self.damaged.lock().keys().cloned().collect();

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Conditions;
+use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPartitionState, PartitionState};
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
 use observe::{Seldom, info_up_to};
 use replication::{IsrChange, IsrReason};
-use runtime::{Clock, Random};
+use runtime::Clock;
 use tokio::sync::mpsc::UnboundedReceiver;
 use types::{Backoff, ErrorCode, NodeId, Uuid};
 
@@ -37,7 +39,7 @@ type Changes = BTreeMap<(Uuid, i32), (Arc<Partition>, IsrChange)>;
 pub struct IsrManager {
     pub node: NodeId,
     pub clock: Clock,
-    pub random: Random,
+    pub conditions: Conditions,
     pub cluster: Cluster,
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,
@@ -89,7 +91,7 @@ impl IsrManager {
     /// Sends the pending changes of the partitions that arrive, as long as the broker runs.
     pub async fn send_changes(self: Arc<Self>, mut proposals: UnboundedReceiver<Arc<Partition>>) {
         let mut due = Vec::new();
-        let mut backoff = Backoff::constant(BACKOFF);
+        let mut retry = self.conditions.retry(Backoff::constant(BACKOFF));
         while !due.is_empty() || proposals.recv_many(&mut due, MAX_PARTITIONS).await > 0 {
             let room = MAX_PARTITIONS.saturating_sub(due.len());
             due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(room));
@@ -98,32 +100,26 @@ impl IsrManager {
                 Some(((partition.topic_id(), partition.number()), (partition, change)))
             });
             let mut changes: Changes = pending.collect();
-            if !changes.is_empty() && !self.send(&mut changes).await {
-                tasks::sleep(backoff.next_delay(self.random.next_u64())).await;
+            match if changes.is_empty() { Ok(true) } else { self.send(&mut changes).await } {
+                Ok(true) => retry.succeeded(),
+                Ok(false) => {
+                    retry.succeeded();
+                    tasks::sleep(retry.expected()).await;
+                }
+                Err(code) => tasks::sleep(retry.passing(CONTROLLER_FAILING.because(code).key("AlterPartition"))).await,
             }
             due.extend(changes.into_values().map(|(partition, _)| partition));
         }
     }
 
-    /// Sends one request. The changes that must be sent again stay in `changes`. Returns false if any change failed.
-    async fn send(&self, changes: &mut Changes) -> bool {
+    /// Sends one request. The changes that must be sent again stay in `changes`. Returns whether all were accepted.
+    async fn send(&self, changes: &mut Changes) -> Result<bool, ErrorCode> {
         let command = Command::AlterPartition(self.command(changes));
         let result = self.controller.ask(command).await.and_then(|answer| match answer {
             Answer::AlterPartition(result) => result.map_err(|refusal| refusal.code),
             _ => Err(ErrorCode::UnknownServerError),
         });
-        let topics = match result {
-            Ok(topics) => topics,
-            Err(code) => {
-                self.metrics.failed_isr_updates.add(changes.len() as u64);
-                static LINE: Seldom = Seldom::new();
-                LINE.say(
-                    self.clock.monotonic(),
-                    |left_out| tracing::warn!(target: "replication", %code, left_out, "AlterPartition failed; retrying"),
-                );
-                return false;
-            }
-        };
+        let topics = result.inspect_err(|_| self.metrics.failed_isr_updates.add(changes.len() as u64))?;
         let (asked, mut accepted) = (changes.len(), 0);
         for topic in topics {
             for altered in topic.partitions {
@@ -153,7 +149,7 @@ impl IsrManager {
                 }
             }
         }
-        accepted == asked
+        Ok(accepted == asked)
     }
 
     fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conditions::Conditions;
 use config::Settings;
 use metadata::image::Partition as Registration;
 use runtime::{Clock, Random};
@@ -19,6 +20,7 @@ pub struct LogManager {
     pub settings: Arc<Settings>,
     pub clock: Clock,
     pub random: Random,
+    pub conditions: Conditions,
     pub durability: Durability,
     pub cluster: Cluster,
     pub partitions: Arc<Partitions>,

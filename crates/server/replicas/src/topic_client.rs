@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conditions::Conditions;
 use metadata::controller::{CreateTopics, NewTopic};
 use metadata::{Answer, Command};
 use runtime::{Clock, Random};
@@ -26,6 +27,7 @@ pub struct TopicClient {
     pub node: NodeId,
     pub clock: Clock,
     pub random: Random,
+    pub conditions: Conditions,
     pub cluster: Cluster,
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,

@@ -23,7 +23,9 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive()).await);
     let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
-    let mut all: Vec<Finding> = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
+    let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
+    let mut all = crate::conditions::without_duplicates(all);
+    debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
     // An unfit node is the cause of the other findings, such as a voter that is behind.
     all.sort_by_key(|it| !wire::fitness::Cause::ALL.iter().any(|cause| cause.name() == it.check));
     Ok((all, snapshot))

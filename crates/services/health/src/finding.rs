@@ -1,18 +1,11 @@
 //! What a check has found.
 
-use types::{NodeId, TopicPartition};
+use conditions::Active;
+pub use conditions::Severity;
+use types::{NodeId, TimestampMs, TopicPartition};
 
 /// A text names this many items of a list.
 const MAX_NAMED: usize = 5;
-
-/// How bad a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// The check fails.
-    Error,
-    /// The check passes, unless it is strict.
-    Warning,
-}
 
 /// One problem, with its cause and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,13 +24,21 @@ pub struct Finding {
     pub nodes: Vec<NodeId>,
     /// The affected partitions.
     pub partitions: Vec<TopicPartition>,
+    /// The conditions that it summarizes, the oldest first. A check of the whole cluster has none.
+    pub conditions: Vec<Active>,
 }
 
 impl Finding {
     /// A finding without cause and remedy.
     pub fn new(severity: Severity, check: &'static str, problem: impl Into<String>) -> Finding {
         let (cause, remedy) = (String::new(), String::new());
-        Finding { severity, check, problem: problem.into(), cause, remedy, nodes: Vec::new(), partitions: Vec::new() }
+        let (nodes, partitions, conditions) = (Vec::new(), Vec::new(), Vec::new());
+        Finding { severity, check, problem: problem.into(), cause, remedy, nodes, partitions, conditions }
+    }
+
+    /// When it began, if a part has raised it.
+    pub fn since_ms(&self) -> Option<TimestampMs> {
+        self.conditions.first().map(|it| it.since_ms).filter(|since_ms| *since_ms > 0)
     }
 
     /// The same for an error.
@@ -67,7 +68,9 @@ impl Finding {
 
     /// Adds the affected partitions. Without any there is no finding.
     pub fn affecting(self, partitions: impl IntoIterator<Item = TopicPartition>) -> Option<Finding> {
-        let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
+        let mut partitions: Vec<TopicPartition> = partitions.into_iter().collect();
+        // A text names only the first few, and users look for their own topics.
+        partitions.sort_by_key(|it| it.topic.starts_with('_'));
         (!partitions.is_empty()).then_some(Finding { partitions, ..self })
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod alerts;
 pub mod checks;
+pub mod conditions;
 pub mod finding;
 pub mod fitness;
 pub mod mirrors;

@@ -8,7 +8,7 @@ use clap::Args;
 pub(super) use health::finding::{Finding, Severity, named, some_of};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::Report;
+use terminal::output::{Report, time};
 use tokio::time::Instant;
 
 use super::progress::{self, counted};
@@ -44,19 +44,17 @@ impl Outcome {
     }
 }
 
-fn severity_name(finding: &Finding) -> &'static str {
-    match finding.severity {
-        Severity::Error => "error",
-        Severity::Warning => "warning",
-    }
-}
-
 fn document(finding: &Finding) -> Value {
     let partitions = finding.partitions.iter().map(|key| json!({ "topic": *key.topic, "partition": key.partition }));
-    json!({
-        "severity": severity_name(finding), "check": finding.check, "problem": finding.problem, "cause": finding.cause,
+    let mut document = json!({
+        "severity": finding.severity.name(), "check": finding.check, "problem": finding.problem, "cause": finding.cause,
         "remedy": finding.remedy, "nodes": finding.nodes, "partitions": partitions.collect::<Vec<_>>(),
-    })
+    });
+    if !finding.conditions.is_empty() {
+        document["since_ms"] = json!(finding.since_ms());
+        document["conditions"] = json!(finding.conditions);
+    }
+    document
 }
 
 pub(super) fn has_error(findings: &[Finding]) -> bool {
@@ -68,13 +66,16 @@ pub(super) fn add(report: &mut Report, findings: &[Finding]) {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
     sorted.sort_by_key(|it| it.severity);
     for it in &sorted {
-        report.line(format!("{}: {}", severity_name(it), it.problem));
+        report.line(format!("{}: {}", it.severity.name(), it.problem));
         if !it.partitions.is_empty() {
             report.line(format!(
                 "  affects  {}: {}",
                 counted(it.partitions.len(), "partition"),
                 some_of(&it.partitions)
             ));
+        }
+        if let Some(since_ms) = it.since_ms() {
+            report.line(format!("  since    {}", time::format(since_ms)));
         }
         report.line(format!("  cause    {}", it.cause));
         report.line(format!("  remedy   {}", it.remedy));

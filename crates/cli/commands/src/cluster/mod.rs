@@ -6,10 +6,11 @@
 //! |---|---|
 //! | Reading the state of the cluster | `snapshot.rs`, and the crate `health` |
 //! | Findings, their output and the exit codes | `findings.rs` |
-//! | The checks | `health.rs`, `safe_to_stop.rs`, `migration/` |
+//! | The checks | `health.rs`, `conditions.rs`, `safe_to_stop.rs`, `migration/` |
 //! | Choosing the moves, without I/O | the crate `planner` |
 //! | Running, resuming and cancelling moves | `moving.rs`, `mover.rs`, `throttle.rs` |
 
+mod conditions;
 mod drain;
 mod findings;
 mod health;
@@ -44,6 +45,7 @@ pub struct Cluster {
 enum Verb {
     Describe(Describe),
     Health(health::Health),
+    Conditions(conditions::Conditions),
     SafeToStop(safe_to_stop::SafeToStop),
     Rebalance(rebalance::Rebalance),
     Drain(drain::Drain),
@@ -86,6 +88,7 @@ impl Verb {
         match self {
             Verb::Describe(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::Health(verb) => verb.run(admin).await,
+            Verb::Conditions(verb) => verb.run(admin).await.map(Outcome::success),
             Verb::SafeToStop(verb) => verb.run(admin).await,
             Verb::Rebalance(verb) => verb.run(admin).await,
             Verb::Drain(verb) => verb.run(admin).await,
@@ -120,6 +123,11 @@ impl Describe {
         report.set("cluster_id", cluster.cluster_id);
         report.set("controller", cluster.controller);
         report.set("nodes", Value::Array(nodes));
+        if !admin.is_for_controllers() {
+            let mut found = ::health::conditions::read(admin, &Default::default()).await;
+            found.retain(|it| it.reporting_node.is_some() && it.subject.topic.is_none() && it.subject.group.is_none());
+            crate::conditions::add(&mut report, &found);
+        }
         Ok(report)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use conditions::Subject;
 use health::tiers::{self, Tiers};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
@@ -187,6 +188,9 @@ impl Describe {
             report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
+        let subjects: Vec<_> =
+            names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
+        crate::conditions::describe(admin, &mut report, &subjects).await;
         Ok(report)
     }
 }

@@ -88,7 +88,10 @@ impl Serve {
             (settings, _) = config_file::load(None, &self.set.iter().cloned().chain(defaults).collect::<Vec<_>>())?;
         }
         warnings.extend(environment::ignored(&settings));
-        Ok((ServerOptions { formats_itself: self.file.is_none(), ..ServerOptions::new(settings) }, warnings))
+        let file = self.file.as_deref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
+        let config_argument = file.map(|file| file.display().to_string()).unwrap_or_default();
+        let formats_itself = self.file.is_none();
+        Ok((ServerOptions { formats_itself, config_argument, ..ServerOptions::new(settings) }, warnings))
     }
 
     /// Runs the command.

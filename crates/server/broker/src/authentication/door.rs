@@ -43,6 +43,11 @@ struct Enabled {
 }
 
 impl Door {
+    /// The name of the listener.
+    pub(crate) fn listener(&self) -> &str {
+        &self.listener
+    }
+
     /// The door of a listener; the error says which key does not fit.
     pub(crate) fn of(settings: &Arc<Settings>, listener: &Listener, disk: &Disk) -> Result<Door, String> {
         let protocol = listener.security_protocol;

@@ -32,8 +32,6 @@ struct Loaded {
     files: Files,
     /// The end of the own certificate, in seconds since 1970.
     end: Option<i64>,
-    /// Has [`Encryption::newly_ending`] looked at it, or the start?
-    is_end_told: bool,
     /// Why what is wanted cannot be used.
     failure: Option<String>,
 }
@@ -72,7 +70,6 @@ impl Encryption {
                 wanted: settings.clone(),
                 files,
                 end,
-                is_end_told: true,
                 failure: None,
             }),
         })
@@ -99,12 +96,6 @@ impl Encryption {
                 tls::day(end),
             )
         })
-    }
-
-    /// The same, once, of a certificate that was taken up after the start.
-    pub(crate) fn newly_ending(&self, now_ms: TimestampMs) -> Option<String> {
-        let is_told = std::mem::replace(&mut self.loaded.lock().is_end_told, true);
-        if is_told { None } else { self.ending(now_ms) }
     }
 
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
@@ -152,7 +143,7 @@ impl Encryption {
             Ok(Some((files, (config, end)))) => {
                 self.shared.replace(config);
                 let wanted = loaded.wanted.clone();
-                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, is_end_told: false, failure: None };
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, end, failure: None };
                 tracing::info!(listener, "reloaded the TLS settings and certificates");
             }
             // Said once, and not each time that the files are looked at.
@@ -329,7 +320,6 @@ mod tests {
         encryption.look_at_files();
         assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));
         assert_eq!(encryption.loaded.lock().failure, None);
-        assert!(encryption.newly_ending(i64::MAX).is_some_and(|told| told.contains("/second expired")));
-        assert_eq!(encryption.newly_ending(i64::MAX), None);
+        assert!(encryption.ending(i64::MAX).is_some_and(|told| told.contains("/second expired")));
     }
 }

@@ -54,6 +54,7 @@ impl Printer {
     fn print(&self, node: &Node, page: &mut Page) {
         let now = node.clock.monotonic();
         let all = node.all_partitions();
+        node.conditions.print(page);
         let problems = node.fitness.problems();
         for cause in wire::fitness::Cause::ALL {
             let is_unfit = problems.iter().any(|it| it.cause == cause);

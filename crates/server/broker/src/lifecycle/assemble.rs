@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
+use conditions::Conditions;
 use config::Settings;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
@@ -50,7 +51,7 @@ use crate::activity::RecentActivity;
 use crate::authentication::{Door, Tokens};
 use crate::authorization::Authorization;
 use crate::config_rules::KeyTable;
-use crate::node::{Broker, Node};
+use crate::node::{Broker, Node, Surveyed};
 use crate::publish::{Publisher, ReplicaPublisher};
 use crate::telemetry::Telemetry;
 
@@ -88,6 +89,9 @@ pub(crate) fn assemble(
     let request_timeout = tasks::millis(settings.get_int("request.timeout.ms"));
     let detector = Arc::new(FailureDetector::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
     let fitness = Arc::new(Fitness::new(&settings, &identity.cluster_id, &clock, &cluster, &kraft, &peers));
+    let role = if settings.is_broker() { "broker" } else { "controller" };
+    let conditions = Conditions::of_node(role, id, clock.clone(), options.random.clone());
+    conditions.set_value("file", &options.config_argument);
     let mut node = Node {
         id,
         cluster_id: identity.cluster_id.as_str().into(),
@@ -102,6 +106,8 @@ pub(crate) fn assemble(
         doors,
         loggers: options.loggers,
         metrics: Metrics::new(Registry::default()),
+        surveyed: Surveyed::new(&conditions),
+        conditions,
         memory,
         controller: Arc::new(ControllerLink::new(Box::new(kraft.clone()), cluster.clone(), &peers, request_timeout)),
         liveness: Arc::new(Liveness::new(id, kraft.clone(), cluster.clone())),
@@ -190,6 +196,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         settings: settings.clone(),
         clock: clock.clone(),
         random: node.random.clone(),
+        conditions: node.conditions.clone(),
         durability: durability(settings),
         cluster: cluster.clone(),
         partitions: partitions.clone(),
@@ -201,6 +208,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         node: node.id,
         clock: clock.clone(),
         random: node.random.clone(),
+        conditions: node.conditions.clone(),
         cluster: cluster.clone(),
         controller: node.controller.clone(),
         partitions: partitions.clone(),
@@ -216,6 +224,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
         options: FetcherOptions::of(settings),
         clock: clock.clone(),
+        conditions: node.conditions.clone(),
         durability: durability(settings),
         cluster: cluster.clone(),
         peers: peers.clone(),
@@ -238,7 +247,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
     let isr = IsrManager {
         node: node.id,
         clock: clock.clone(),
-        random: node.random.clone(),
+        conditions: node.conditions.clone(),
         cluster: cluster.clone(),
         controller: node.controller.clone(),
         partitions: partitions.clone(),

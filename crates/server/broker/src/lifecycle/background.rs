@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use observe::Seldom;
 use replicas::compaction;
 use replicas::live_config::LiveConfig;
 use replicas::moves;
@@ -16,10 +15,10 @@ use tasks::Group;
 use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
-use super::ports::ending_certificates;
 use super::{log_memory, room};
 use crate::authentication::Bearer;
 use crate::node::Node;
+use crate::survey::Survey;
 
 /// How often the memory of producers and of groups is looked at.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
@@ -32,9 +31,6 @@ const RESTING_AT_ONCE: u64 = 500;
 
 /// How often the files of key stores and trust stores are looked at.
 const STORES_CHECK: Duration = Duration::from_secs(10);
-
-/// How often certificates are told that have expired, or will soon.
-const CERTIFICATES_CHECK: Duration = Duration::from_secs(86_400);
 
 /// Starts what must run before the node joins the cluster.
 pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: UnboundedReceiver<Arc<Partition>>) {
@@ -78,13 +74,10 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     repeat_blocking(node, group, every("producer.id.expiration.check.interval.ms"), |node| {
         node.all_partitions().iter().for_each(|partition| partition.log().expire_producers());
     });
-    let flooded_topics = parking_lot::Mutex::default();
-    repeat_blocking(node, group, FLUSH_CHECK, move |node| {
-        log_memory::report_floods(node, &mut flooded_topics.lock());
+    repeat_blocking(node, group, FLUSH_CHECK, |node| {
         flush(node);
         trim(node);
         log_memory::shrink_indexes(node);
-        log_memory::warn_of_segments(node);
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
@@ -95,13 +88,10 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
         node.broker.iter().for_each(|it| it.telemetry.expire(&node.cluster.image(), node.clock.monotonic()));
         node.broker.iter().for_each(|broker| broker.groups.counted().decisions.warn_of_memory());
     });
-
-    if node.doors.iter().any(|door| door.encryption().is_some()) {
-        repeat_blocking(node, group, CERTIFICATES_CHECK, |node| {
-            let ending = ending_certificates(&node.doors, node.clock.now_ms());
-            ending.iter().for_each(|told| tracing::warn!("{told}"));
-        });
-    }
+    // Apart from the survey, which can wait for a disk.
+    repeat_blocking(node, group, FLUSH_CHECK, |node| node.conditions.tick());
+    let survey = parking_lot::Mutex::new(Survey::new(node));
+    repeat_blocking(node, group, FLUSH_CHECK, move |node| survey.lock().run_if_due(node));
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
     broker.scrubber.start();
@@ -120,7 +110,6 @@ fn reload_certificates(node: &Node) {
     let mut has_reloaded = false;
     for encryption in node.doors.iter().filter_map(|door| door.encryption()) {
         has_reloaded |= encryption.look_at_files();
-        encryption.newly_ending(node.clock.now_ms()).inspect(|told| tracing::warn!("{told}"));
     }
     if has_reloaded {
         node.peers.reconfigure(&LiveConfig::of(&node.cluster.image(), node.id).settings(&node.settings));
@@ -170,9 +159,8 @@ pub(crate) fn retain(node: &Node) {
     moved.iter().for_each(|partition| partition.announce_log_start());
 }
 
-/// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs; says so where there are none.
+/// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs.
 fn spare_descriptors(node: &Node) {
-    static LINE: Seldom = Seldom::new();
     if Descriptors::now() < Descriptors::Few {
         return;
     }
@@ -181,15 +169,7 @@ fn spare_descriptors(node: &Node) {
     let limit = runtime::open_file_limit();
     // A log that fails here has said so; the metadata log is never idle for long.
     let closed = logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.rest().unwrap_or(false));
-    if closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).count() == 0 && Descriptors::now() >= Descriptors::Few {
-        LINE.say(node.clock.monotonic(), |_| {
-            tracing::warn!(
-                limit,
-                "3/4 of the open file limit is in use, so producers to additional partitions must wait: raise the \
-                 limit (ulimit -n)"
-            );
-        });
-    }
+    closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).for_each(drop);
 }
 
 /// `written` is a digest of those in the files: a node at rest does not put the same lines together again and again.

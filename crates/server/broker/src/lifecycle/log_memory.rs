@@ -3,17 +3,13 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use observe::Seldom;
 use replicas::partition::Partition;
-use storage::{FloodedTopic, Log, LogMemory, ProducerPressure, StorageError};
+use storage::{Log, LogMemory, ProducerPressure, StorageError};
 
 use crate::node::Node;
 
 /// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;
-
-/// A log line names at most this many topics.
-const MAX_LOGGED_TOPICS: usize = 10;
 
 /// Expires idle producers early where memory gets short, so that new ones need not be rejected.
 pub(crate) fn forget_producers(node: &Node) {
@@ -35,39 +31,6 @@ pub(crate) fn forget_silent(memory: &LogMemory, partitions: impl Fn() -> Vec<Arc
     let is_short = memory.is_short_of_producer_memory();
     expire(leaders, if is_short { ProducerPressure::Normal } else { ProducerPressure::High });
     expire(followers, ProducerPressure::Full);
-}
-
-/// Logs the topics that have begun or ceased to have too many producer ids. `reported` is the last call's list.
-pub(crate) fn report_floods(node: &Node, reported: &mut Vec<FloodedTopic>) {
-    let flooded = node.memory.logs.flooded_topics(node.clock.monotonic());
-    let begun = || flooded.iter().filter(|it| reported.binary_search(it).is_err());
-    if let Some(topics) = names(begun().filter(|it| it.is_rejecting)) {
-        tracing::warn!(
-            topics,
-            "too many producer ids: new producers of these topics are rejected until idle ones expire; make the \
-             applications reuse their producers, lower producer.id.expiration.ms, or raise vltava.memory.bytes"
-        );
-    }
-    if let Some(topics) = names(begun().filter(|it| !it.is_rejecting)) {
-        tracing::warn!(
-            topics,
-            "too many producer ids: partitions of these topics evict their idlest producers at \
-             vltava.max.producers.per.partition; make the applications reuse their producers"
-        );
-    }
-    let ended = reported.iter().filter(|old| flooded.binary_search_by(|it| it.name.cmp(&old.name)).is_err());
-    if let Some(topics) = names(ended) {
-        tracing::info!(topics, "the producer state of these topics is within its limits again");
-    }
-    *reported = flooded;
-}
-
-fn names<'t>(mut topics: impl Iterator<Item = &'t FloodedTopic>) -> Option<String> {
-    let named: Vec<&str> = topics.by_ref().take(MAX_LOGGED_TOPICS).map(|it| it.name.as_str()).collect();
-    match topics.count() {
-        0 => (!named.is_empty()).then(|| named.join(",")),
-        more => Some(format!("{} and {more} more", named.join(","))),
-    }
 }
 
 fn index_limit(node: &Node) -> usize {
@@ -111,19 +74,5 @@ fn shrink_largest(node: &Node, target: usize, shrink: fn(&Log) -> Result<(), Sto
             ) => {}
             Err(error) => tracing::error!(%partition, %error, "cannot free the memory of an index"),
         }
-    }
-}
-
-/// Says so while logs keep writing to segments that their topics would have closed.
-pub(crate) fn warn_of_segments(node: &Node) {
-    static LINE: Seldom = Seldom::new();
-    if node.memory.logs.has_too_many_segments() {
-        LINE.say(node.clock.monotonic(), |_| {
-            let segments = node.memory.logs.segments();
-            tracing::warn!(
-                segments,
-                "vltava.max.segments is reached: small segments are not rolled, so retention and compaction are delayed"
-            );
-        });
     }
 }

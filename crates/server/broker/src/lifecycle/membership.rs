@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Raiser;
+use conditions::table::nodes::{BROKER_UNREGISTERED, CONTROLLER_FAILING};
 use controller::kraft::ActiveController;
 use metadata::controller::{
     BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController,
 };
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
-use observe::Seldom;
 use replicas::directories::is_electable;
 use replicas::format::controller_endpoints;
 use types::{Backoff, ErrorCode, Uuid};
@@ -187,13 +188,14 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
     let interval = tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms").max(1));
     let timeout = tasks::millis(node.settings.get_int("broker.session.timeout.ms") / 2).max(interval);
     node.cluster.wait_for(|image| is_registered(&node, image)).await;
+    let raiser = node.conditions.raiser();
     loop {
         register_directories(&node, &registration, timeout).await;
         let (offset, controller) = (node.cluster.published_offset(), node.kraft.active().get());
-        let pause = match heartbeat(&node, false, timeout).await {
+        let pause = match heartbeat(&node, false, timeout).await.inspect(|_| raiser.clear()) {
             Ok(reply) if !reply.is_fenced => interval,
             Ok(_) => RETRY_INTERVAL.min(interval),
-            Err(code) => match recover(&node, code).await {
+            Err(code) => match recover(&node, code, &raiser).await {
                 Ok(()) => RETRY_INTERVAL.min(interval),
                 Err(reason) => return node.fail(reason),
             },
@@ -231,7 +233,7 @@ fn is_registered(node: &Node, image: &ClusterImage) -> bool {
 }
 
 /// Reacts to a failed heartbeat. An error means that the broker must stop.
-async fn recover(node: &Node, code: ErrorCode) -> Result<(), String> {
+async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), String> {
     let successor = node.cluster.image().broker(node.id).map(|it| it.incarnation_id != node.incarnation_id);
     match (code, successor) {
         (ErrorCode::StaleBrokerEpoch, Some(true)) => Err(format!(
@@ -239,23 +241,12 @@ async fn recover(node: &Node, code: ErrorCode) -> Result<(), String> {
             node.id
         )),
         (ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered, None) => {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(node.clock.monotonic(), |_| {
-                tracing::warn!(
-                    broker = node.id,
-                    "this broker has been unregistered and leads no partitions; stop it, or restart it to register \
-                     again"
-                );
-            });
+            raiser.set([BROKER_UNREGISTERED.because(code)]);
             tasks::sleep(tasks::millis(node.settings.get_int("broker.heartbeat.interval.ms"))).await;
             Ok(())
         }
         _ => {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(
-                node.clock.monotonic(),
-                |left_out| tracing::warn!(%code, left_out, "a heartbeat to the controller failed"),
-            );
+            raiser.set([CONTROLLER_FAILING.because(code).key("BrokerHeartbeat")]);
             Ok(())
         }
     }

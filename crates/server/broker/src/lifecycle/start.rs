@@ -71,6 +71,8 @@ pub struct ServerOptions {
     pub initial_format: Option<Format>,
     /// The operator has not chosen the metrics port. If it is in use, the node starts without it and logs a warning.
     pub metrics_port_is_default: bool,
+    /// The argument with which the commands in remedies find this configuration: its file, `--from-env`, or none.
+    pub config_argument: String,
 }
 
 impl ServerOptions {
@@ -78,6 +80,7 @@ impl ServerOptions {
     pub fn new(settings: Settings) -> ServerOptions {
         ServerOptions {
             metrics_port_is_default: settings.explicit("vltava.metrics.listener").is_none(),
+            config_argument: String::new(),
             settings: settings.on_machine(runtime::machine_memory_bytes().unwrap_or(ASSUMED_MEMORY)),
             disk: Disk::os(),
             clock: Clock::system(),
@@ -204,6 +207,11 @@ impl Server {
     /// The metrics as they are now, in Prometheus' text format.
     pub fn metrics(&self) -> String {
         self.node.metrics.registry.print()
+    }
+
+    /// What has stopped or is at risk on this node.
+    pub fn conditions(&self) -> &conditions::Conditions {
+        &self.node.conditions
     }
 
     /// The cluster's id.

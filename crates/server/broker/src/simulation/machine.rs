@@ -113,6 +113,7 @@ impl Machine {
         let _node = self.executor.enter(self.owner);
         let settings = Arc::new(self.settings.clone());
         let options = ServerOptions {
+            config_argument: String::new(),
             settings: self.settings.clone(),
             disk: self.simulated.disk(),
             clock: self.clock.clone(),

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use conditions::Raiser;
+use conditions::table::logs::COMPACTION_FAILED;
 use storage::{Cleanable, Log, LogDirectory};
 use types::TopicPartition;
 
@@ -15,17 +17,21 @@ pub(super) struct Taken {
     /// A thread is at work on them.
     running: HashSet<TopicPartition>,
     /// They cannot be compacted.
-    uncleanable: HashSet<TopicPartition>,
+    uncleanable: BTreeMap<TopicPartition, Raiser>,
 }
 
 impl Taken {
-    /// A run is over; false: the log cannot be compacted.
-    pub(super) fn give_back(&mut self, partition: &TopicPartition, can_be_cleaned: bool) {
+    /// A run is over.
+    pub(super) fn give_back(&mut self, partition: &TopicPartition) {
         self.running.remove(partition);
-        if !can_be_cleaned {
-            self.uncleanable.insert(partition.clone());
-        }
     }
+}
+
+/// Leaves a log alone until the next start, or until it is no longer compacted.
+pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn std::fmt::Display) {
+    let (raiser, name) = (compaction.logs.conditions.raiser(), log.partition());
+    raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
+    compaction.taken.lock().uncleanable.insert(name.clone(), raiser);
 }
 
 /// A log to compact.
@@ -95,26 +101,23 @@ fn candidates(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, Arc<Log>, Clea
                     }
                     found.push((directory.clone(), log, cleanable));
                 }
-                Err(error) => {
-                    tracing::error!(%partition, %error, "cannot determine the range to compact; marking the partition uncleanable");
-                    compaction.taken.lock().uncleanable.insert(partition);
-                }
+                Err(error) => mark_uncleanable(compaction, &log, &error),
             }
         }
     }
     // Another topic of the same name deserves a new try.
-    compaction.taken.lock().uncleanable.retain(|partition| there.contains(partition));
+    compaction.taken.lock().uncleanable.retain(|partition, _| there.contains(partition));
     found
 }
 
 fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
     let taken = compaction.taken.lock();
-    taken.running.contains(partition) || taken.uncleanable.contains(partition)
+    taken.running.contains(partition) || taken.uncleanable.contains_key(partition)
 }
 
 /// For each directory: how many logs cannot be compacted, and how many bytes of them are dirty.
 pub(crate) fn uncleanable(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, usize, u64)> {
-    let names = compaction.taken.lock().uncleanable.clone();
+    let names: HashSet<TopicPartition> = compaction.taken.lock().uncleanable.keys().cloned().collect();
     let grouped = compaction.logs.directories.grouped(&compaction.logs.partitions.all());
     let is_corrupt = |log: &Log| log.options().compact && replica_of(compaction, log).is_some_and(|it| it.is_damaged());
     let of_directory = |(directory, logs): (Arc<LogDirectory>, Vec<Arc<Log>>)| {

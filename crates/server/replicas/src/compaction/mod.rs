@@ -93,13 +93,14 @@ async fn run_one(
     group: Group,
     ended: mpsc::UnboundedSender<()>,
 ) {
-    let (name, cleaning, stop) = (choice.log.partition().clone(), compaction.clone(), group.token().clone());
+    let (log, cleaning, stop) = (choice.log.clone(), compaction.clone(), group.token().clone());
     let replicated = replicas::query(&compaction, &choice.partition).await;
-    let done = group
-        .blocking(move || clean(&cleaning, &choice, replicated, &options, &stop))
-        .await
-        .unwrap_or(Done::Uncleanable);
-    let give_back = || compaction.taken.lock().give_back(&name, done != Done::Uncleanable);
+    let done = group.blocking(move || clean(&cleaning, &choice, replicated, &options, &stop)).await;
+    let done = done.unwrap_or_else(|error| {
+        choose::mark_uncleanable(&compaction, &log, &error);
+        Done::Uncleanable
+    });
+    let give_back = || compaction.taken.lock().give_back(log.partition());
     if done != Done::Nothing {
         give_back();
     }
@@ -120,7 +121,7 @@ pub fn compact_one(compaction: &Compaction) -> bool {
     let is_alone = compaction.logs.registration(&choice.partition).is_some_and(|it| it.replicas.len() == 1);
     let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
     let done = clean(compaction, &choice, replicated, &Options::of(compaction), &CancellationToken::new());
-    compaction.taken.lock().give_back(choice.log.partition(), done != Done::Uncleanable);
+    compaction.taken.lock().give_back(choice.log.partition());
     done == Done::Further
 }
 
@@ -160,9 +161,6 @@ fn clean(
     ) {
         Ok(Some(cleaned)) => {
             let awaited = if cleaned.awaits_replicas { replicated.behind } else { Vec::new() };
-            if let Some(first) = awaited.first().filter(|_| choice.partition.awaited().is_empty()) {
-                tracing::warn!(%partition, broker = first.node, "keeping expired tombstones and transaction markers for a replica; start its broker or reassign it");
-            }
             choice.partition.set_awaited(awaited);
             if let Err(error) = choice.directory.set_cleaned_to(&choice.log, cleaned.end) {
                 tracing::error!(%partition, %error, "cannot write cleaner-offset-checkpoint");
@@ -188,7 +186,7 @@ fn clean(
             Done::Nothing
         }
         Err(error) => {
-            tracing::error!(%partition, %error, "cannot compact the log; it is uncleanable until the next restart");
+            choose::mark_uncleanable(compaction, &choice.log, &error);
             Done::Uncleanable
         }
     }

@@ -8,8 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conditions::table::logs::{LEADER_UNREACHABLE, REPLICA_STUCK};
+use conditions::{Raiser, Retry};
 use foldhash::HashMap;
-use observe::Seldom;
 use replication::{FetchSession, SessionFetch};
 use types::{Backoff, ErrorCode, NodeId};
 use wire::tags::REFERRAL_TAG;
@@ -20,10 +21,10 @@ use super::{FetcherParts, Followed, Key, Mailbox, download, log_starts, messages
 use crate::partition::{AppendError, Diskless, Durability, Partition, Tiered};
 use crate::peers::{Address, Connection, PeerError, Role};
 
-/// The backoff after the second connection failure in a row; the first is retried at once. It doubles from there.
-const FIRST_BACKOFF: Duration = Duration::from_millis(2);
-/// Errors in a row after which a failure is logged. Fewer are normal during a change of leader.
-const ERRORS_BEFORE_WARNING: u32 = 10;
+/// The backoff doubles from here. The first connection failure in a row is retried at once.
+const FIRST_BACKOFF: Duration = Duration::from_millis(1);
+/// Errors of one partition in a row after which its condition is raised. Fewer are normal during a change of leader.
+const ERRORS_BEFORE_CONDITION: u32 = 5;
 /// A fetcher whose partitions all back off for longer closes its connection, so that the leader stops waiting for it.
 const MAX_CONNECTED_BACKOFF: Duration = Duration::from_millis(200);
 /// When a response is this late, the failure detector checks whether the leader can be reached.
@@ -48,6 +49,9 @@ pub(super) struct Fetcher {
     allowance: Allowance,
     max_silence: Duration,
     alarm: Arc<tasks::Alarm>,
+    retry: Retry,
+    /// The condition of each partition that keeps failing.
+    stuck: HashMap<Key, Raiser>,
 }
 
 /// Why one partition of a response was not applied.
@@ -67,6 +71,8 @@ impl Fetcher {
             max_silence: parts.options.max_silence,
             own_parts: Arc::new(parts.clone()),
             allowance: Allowance::new(parts.options.memory.clone()),
+            retry: parts.conditions.retry(Backoff::new(FIRST_BACKOFF, parts.options.max_backoff)),
+            stuck: HashMap::default(),
             parts,
             leader,
             mailbox,
@@ -82,7 +88,6 @@ impl Fetcher {
 
     pub(super) async fn run(mut self) {
         self.parts.detector.introduced().await;
-        let mut failures = 0;
         loop {
             self.apply_changes();
             self.allowance.set_active(!self.partitions.is_empty());
@@ -102,12 +107,10 @@ impl Fetcher {
             let result = self.fetch(fetch, next_retry).await;
             self.connection.take_if(|_| result.is_err());
             self.allowance.finish(self.connection.as_mut());
-            let Err(error) = result else {
-                failures = 0;
-                continue;
-            };
-            failures += 1;
-            self.back_off(&error, failures).await;
+            match result {
+                Ok(()) => self.retry.succeeded(),
+                Err(error) => self.back_off(&error).await,
+            }
         }
     }
 
@@ -127,6 +130,10 @@ impl Fetcher {
         self.session.remove(key);
         self.partitions.remove(key);
         self.throttled.remove(key);
+        self.stuck.remove(key);
+        if self.partitions.is_empty() {
+            self.retry.succeeded();
+        }
     }
 
     /// Takes these partitions out of the session if the follower throttle is exceeded.
@@ -172,7 +179,7 @@ impl Fetcher {
         }
     }
 
-    async fn back_off(&mut self, error: &PeerError, failures: u32) {
+    async fn back_off(&mut self, error: &PeerError) {
         self.parts.detector.check(self.leader);
         if *error == PeerError::TimedOut {
             self.max_silence = (self.max_silence * 2).min(self.parts.options.socket_timeout);
@@ -180,14 +187,12 @@ impl Fetcher {
         if matches!(error, PeerError::Closed | PeerError::Refused) {
             self.parts.lost.lost(self.leader, *error == PeerError::Refused);
         }
-        if failures == ERRORS_BEFORE_WARNING
-            || failures == 1 && matches!(error, PeerError::TimedOut | PeerError::Malformed(_))
-        {
-            tracing::warn!(leader = self.leader, %error, "cannot fetch from a leader; retrying");
-        }
-        if failures > 1 {
-            let backoff = Backoff::new(FIRST_BACKOFF, self.parts.options.max_backoff);
-            let delay = backoff.delay(failures - 1, self.parts.peers.random.next_u64());
+        let condition = LEADER_UNREACHABLE.because(error).node(self.leader);
+        let delay = match error {
+            PeerError::Misconfigured(_) | PeerError::Unsupported(_) => self.retry.lasting(condition),
+            _ => self.retry.passing(condition),
+        };
+        if self.retry.failures() > 1 {
             tasks::timeout(delay, self.mailbox.changed.notified()).await;
         }
     }
@@ -420,20 +425,24 @@ impl Fetcher {
 
     fn note_result(&mut self, key: Key, (partition, epoch): &Followed, result: Result<(), PartitionError>) {
         let position = partition.position(*epoch);
-        let Err(error) = result else { return self.session.set(key, position) };
+        let Err(error) = result else {
+            if !self.stuck.is_empty() {
+                self.stuck.remove(&key);
+            }
+            return self.session.set(key, position);
+        };
         let now = self.parts.clock.monotonic();
-        if self.session.delay(&key, position, self.parts.options.max_backoff, now) >= ERRORS_BEFORE_WARNING {
-            static LINE: Seldom = Seldom::new();
-            let remedy = match error {
+        if self.session.delay(&key, position, self.parts.options.max_backoff, now) >= ERRORS_BEFORE_CONDITION {
+            let hint = match error {
                 PartitionError::Leader(ErrorCode::TopicAuthorizationFailed) => {
                     "; this broker's principal needs ClusterAction"
                 }
                 PartitionError::Leader(ErrorCode::OffsetMovedToTieredStorage) => "; run `vltava store check` here",
                 _ => "",
             };
-            LINE.say(now, |left_out| {
-                tracing::warn!(%partition, leader = self.leader, %error, left_out, "cannot replicate a partition{remedy}");
-            });
+            let condition = REPLICA_STUCK.because(format_args!("fetching from broker {}: {error}{hint}", self.leader));
+            let raiser = self.stuck.entry(key).or_insert_with(|| self.parts.conditions.raiser());
+            raiser.raise(condition.partition(partition.topic_name(), partition.number()));
         }
     }
 }

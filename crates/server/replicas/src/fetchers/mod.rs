@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use conditions::Conditions;
 use config::Settings;
 use parking_lot::Mutex;
 use runtime::Clock;
@@ -96,6 +97,7 @@ pub trait Reachability: Debug + Send + Sync {
 pub struct FetcherParts {
     pub options: FetcherOptions,
     pub clock: Clock,
+    pub conditions: Conditions,
     pub durability: Durability,
     pub cluster: Cluster,
     pub peers: Peers,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
 use metadata::image::Partition as Registration;
 use metadata::{Answer, Command};
@@ -21,13 +22,17 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reports as long as the broker runs: at its start, and then whenever a replica needs it.
 pub async fn keep_reported(moves: Arc<Moves>) {
-    let mut backoff = Backoff::constant(RETRY_INTERVAL);
+    let mut retry = moves.logs.conditions.retry(Backoff::constant(RETRY_INTERVAL));
     loop {
-        if report(&moves).await {
-            tasks::sleep(PAUSE).await;
-            moves.logs.partitions.activity().directories.notified().await;
-        } else {
-            tasks::sleep(backoff.next_delay(moves.logs.random.next_u64())).await;
+        match report(&moves).await {
+            Ok(()) => {
+                retry.succeeded();
+                tasks::sleep(PAUSE).await;
+                moves.logs.partitions.activity().directories.notified().await;
+            }
+            Err(error) => {
+                tasks::sleep(retry.passing(CONTROLLER_FAILING.because(error).key("AssignReplicasToDirs"))).await
+            }
         }
     }
 }
@@ -55,7 +60,9 @@ pub fn assignment_due(
 
 /// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
 pub async fn report_now(moves: &Moves) {
-    report(moves).await;
+    if let Err(error) = report(moves).await {
+        tracing::warn!(%error, "the controller did not accept the assignment of replicas to log directories");
+    }
 }
 
 /// Replicas of which the controller does not know yet in which directory they are.
@@ -64,10 +71,9 @@ pub fn unreported(moves: &Moves) -> usize {
     if is_told { news(moves).len() } else { 0 }
 }
 
-/// False: it must be said again.
-async fn report(moves: &Moves) -> bool {
+async fn report(moves: &Moves) -> Result<(), String> {
     if !moves.logs.cluster.image().metadata_version().has_directories() {
-        return true;
+        return Ok(());
     }
     let mut all = news(moves);
     while !all.is_empty() {
@@ -83,10 +89,9 @@ async fn report(moves: &Moves) -> bool {
             Ok(_) => "the response belongs to another request".to_owned(),
             Err(code) => code.to_string(),
         };
-        tracing::warn!(%error, "the controller did not accept the assignment of replicas to log directories");
-        return false;
+        return Err(error);
     }
-    true
+    Ok(())
 }
 
 /// Replicas that are elsewhere than the cluster's metadata says.

@@ -57,6 +57,22 @@ struct Open {
     node: Count,
     listeners: HashMap<Arc<str>, Count>,
     addresses: HashMap<IpAddr, usize>,
+    rejection: Option<Rejection>,
+}
+
+/// A connection that was closed at a limit.
+#[derive(Clone, Debug)]
+pub struct Rejection {
+    /// The limit's key.
+    pub key: &'static str,
+    /// Its value.
+    pub limit: usize,
+    /// The listener, if the limit is its own.
+    pub listener: Option<Arc<str>>,
+    /// The client.
+    pub address: IpAddr,
+    /// The time of the monotonic clock.
+    pub at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -107,14 +123,21 @@ impl Connections {
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
         let counts_for_node = !for_controllers && !self.is_protected(listener);
         let mut open = shared.open.lock();
-        let Open { node, listeners, addresses } = &mut *open;
+        let Open { node, listeners, addresses, rejection } = &mut *open;
         let on_listener = listeners.entry(listener.clone()).or_default();
         let from_address = addresses.get(&address).copied().unwrap_or(0);
+        let rejected = |key, limit, listener| Some(Rejection { key, limit, listener, address, at: now });
         if from_address >= per_address {
+            // An override, or a limit of zero beside overrides, is meant to keep this address out.
+            if per_address > 0 && !rules.of_address.contains_key(&address) {
+                *rejection = rejected("max.connections.per.ip", per_address, None);
+            }
             return Entrance::Closed("of the address");
         } else if counts_for_node && node.open >= rules.node.at_once {
+            *rejection = rejected("max.connections", rules.node.at_once, None);
             return Entrance::Full;
         } else if on_listener.open >= bounds.at_once {
+            *rejection = rejected("max.connections", bounds.at_once, Some(listener.clone()));
             return Entrance::Closed("of the listener");
         }
         on_listener.open += 1;
@@ -132,6 +155,11 @@ impl Connections {
             pause = pause.max(node.came(rules.node.per_second, now, shared.windows));
         }
         Entrance::Open(place, pause)
+    }
+
+    /// The last connection that was closed at a limit.
+    pub fn last_rejection(&self) -> Option<Rejection> {
+        self.0.open.lock().rejection.clone()
     }
 
     /// Prints what is open and how fast connections come, under Kafka's names.

@@ -4,6 +4,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use runtime::{FileSlice, Open};
@@ -95,6 +96,11 @@ impl LogDirectory {
         Ok(strays.collect())
     }
 
+    /// Rises with each new stray, so that a caller need not list a directory that had none.
+    pub fn strays_added(&self) -> usize {
+        self.health.strays_added.load(Ordering::Acquire)
+    }
+
     /// Copies the batches from this offset on durably, as far as the size limit allows. Returns the copy's directory and
     /// the number of bytes that did not fit. After an error the log must not be truncated.
     pub fn keep_copy(&self, log: &Log, from: Offset, reason: Truncation) -> Result<(PathBuf, u64), StorageError> {
@@ -151,6 +157,7 @@ impl LogDirectory {
         let identity = partition_metadata::encode(topic_id);
         self.disk.write_durably(&path.join(names::PARTITION_METADATA), &identity).map_err(failed)?;
         self.disk.write_durably(&path.join(reason.note()), note.as_bytes()).map_err(failed)?;
+        self.health.strays_added.fetch_add(1, Ordering::Release);
         self.disk.sync_dir(&self.path).map_err(failed)?;
         Ok((path, omitted))
     }

@@ -47,7 +47,7 @@ impl LogDirectory {
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<PathBuf, StorageError> {
         let path = self.path.join(names::partition_directory(partition));
         let home = Home::new(self.disk.clone(), partition.clone(), path, self.health.clone());
-        let kept = home.move_away(&names::stray_directory(partition, Uuid::from_bytes(runtime::random_bytes())))?;
+        let kept = home.set_aside()?;
         self.forget(std::slice::from_ref(partition))?;
         Ok(kept)
     }

@@ -172,7 +172,7 @@ impl Log {
         if writer.delete() {
             self.home.health().remove_log();
         }
-        self.home.move_away(&names::stray_directory(&self.home.partition, Uuid::from_bytes(runtime::random_bytes())))
+        self.home.set_aside()
     }
 
     /// Deletes the log: its directory gets another name at once, and is removed later. `None`: there was nothing on disk.

@@ -56,6 +56,8 @@ impl Room {
 pub(crate) struct Health {
     pub(crate) run: RunJournal,
     has_padding: AtomicBool,
+    /// Counts the logs and copies that were set aside.
+    pub(crate) strays_added: AtomicUsize,
     failed: AtomicBool,
     slowness: AtomicU8,
     /// A [`Room`].

@@ -261,6 +261,14 @@ impl Home {
         Ok(place.path.clone())
     }
 
+    /// Moves the directory away as a stray.
+    pub(crate) fn set_aside(&self) -> Result<PathBuf, StorageError> {
+        let id = Uuid::from_bytes(runtime::random_bytes());
+        let moved = self.move_away(&names::stray_directory(&self.partition, id));
+        self.health().strays_added.fetch_add(1, Ordering::Release);
+        moved
+    }
+
     /// Gives the directory another name, durably. After a failed sync nobody can tell which one it has, on a full disk, too.
     pub(crate) fn call(&self, name: &str) -> Result<(), StorageError> {
         let mut place = self.place.write();

@@ -38,7 +38,7 @@ pub(super) async fn examine(
         Ok(quorum) => checks::voter_findings(&Voters::of(quorum)),
         Err(error) => vec![no_quorum(error, STYLE)],
     };
-    found.extend(survey.responses().flat_map(|(id, response)| health::alerts::findings(id, response)));
+    found.extend(health::alerts::findings(survey.responses()));
     let unfit = health::fitness::unfit(survey.responses());
     let mut snapshot = Snapshot { brokers: brokers(survey), unfit, ..Snapshot::default() };
     // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
@@ -46,7 +46,8 @@ pub(super) async fn examine(
     if let Some(report) = report.filter(|it| it.topic_count > 0) {
         found.extend(add_unhealthy_topics(context, &mut snapshot, report, quorum.is_ok()).await);
     }
-    let findings = Findings::new(checks::faults(&snapshot, STYLE).into_iter().chain(found).collect());
+    let findings = checks::faults(&snapshot, STYLE).into_iter().chain(found).collect();
+    let findings = Findings::new(health::conditions::without_duplicates(findings));
     let (sentence, detail) = match findings.rows.first() {
         None => ("The cluster is healthy.".to_owned(), all_is_well(context)),
         Some(worst) if worst.partition_count == 0 => (format!("{}: {}.", worst.problem, worst.cause), String::new()),

@@ -54,6 +54,7 @@ pub(crate) fn load(
         formats_itself: true,
         initial_format: Some(formatting::plan(&variables, &settings)?),
         metrics_port_is_default: !chosen.contains_key("vltava.metrics.listener"),
+        config_argument: "--from-env".to_owned(),
         ..ServerOptions::new(settings)
     };
     Ok((options, warnings))

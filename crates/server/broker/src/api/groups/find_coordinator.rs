@@ -12,9 +12,10 @@ use types::{CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STA
 use wire::find_coordinator_response::Coordinator;
 use wire::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use crate::api::topics::auto_create::auto_create;
+use crate::api::topics::auto_create::{self, auto_create};
 use crate::api::topics::listed_brokers::GRACE_PERIOD;
 use crate::request::Context;
+use crate::survey;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -99,6 +100,9 @@ async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (E
     let node = &context.node;
     if node.cluster.image().topic(topic).is_none() {
         let code = auto_create(context, topic).await;
+        if code == ErrorCode::InvalidReplicationFactor {
+            survey::note_missing_topic(node, topic, &auto_create::topic(node, topic));
+        }
         if !code.is_none() {
             static LINE: observe::Seldom = observe::Seldom::new();
             LINE.say(

@@ -85,8 +85,7 @@ struct SelfCheck {
     stale_for: Duration,
     /// How long other nodes have had each cause.
     in_question: BTreeMap<Cause, Duration>,
-    /// The causes whose start has been logged.
-    logged: Vec<Cause>,
+    announced: Vec<Problem>,
     /// When the clients are disconnected next, and how often that has happened.
     disconnect: Option<(Duration, u32)>,
 }
@@ -103,7 +102,7 @@ impl SelfCheck {
             stuck_for: Duration::ZERO,
             stale_for: Duration::ZERO,
             in_question: BTreeMap::new(),
-            logged: Vec::new(),
+            announced: Vec::new(),
             disconnect: None,
             node,
         }
@@ -146,9 +145,9 @@ impl SelfCheck {
         if self.in_question.contains_key(&Cause::FullDisk) {
             problems.extend(self.disks.iter().filter_map(DiskCheck::low_space));
         }
-        self.log(&problems);
         self.suspend_lease(&problems);
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
+        self.announce();
         self.disconnect_clients();
         if !symptoms.is_empty() {
             self.symptom.notify_one();
@@ -192,28 +191,14 @@ impl SelfCheck {
         }
     }
 
-    /// Logs the start and the end of each cause. The log may be on the disk that hangs, so another thread writes it.
-    fn log(&mut self, problems: &[Problem]) {
-        for problem in problems.iter().filter(|it| it.stage == Stage::Confirmed) {
-            if !self.logged.contains(&problem.cause) {
-                self.logged.push(problem.cause);
-                let (cause, text) = (problem.cause, problem.describe());
-                tasks::spawn_blocking(move || {
-                    let (remedy, cause) = (cause.remedy(), cause.name());
-                    tracing::error!(
-                        cause,
-                        "this node is unfit, and hands over what fitter replicas can take: {text}; {remedy}"
-                    );
-                });
-            }
+    /// Raises and clears the conditions. The log may be on the disk that hangs, so another thread writes it.
+    fn announce(&mut self) {
+        let problems = self.node.fitness.problems();
+        if self.announced != problems {
+            self.announced = problems;
+            let node = self.node.clone();
+            tasks::spawn_blocking(move || crate::survey::fitness(&node));
         }
-        self.logged.retain(|&cause| {
-            let lasts = problems.iter().any(|it| it.cause == cause && it.is_established());
-            if !lasts {
-                tasks::spawn_blocking(move || tracing::warn!(cause = cause.name(), "this node is fit again"));
-            }
-            lasts
-        });
     }
 
     /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged record.

@@ -1,45 +1,39 @@
-//! The problems of this broker's logs, for `cluster health`. They travel in a tagged field of the status.
+//! The problems of this broker's logs, for versions of `cluster health` that do not know conditions. They travel in a tagged
+//! field of the status.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
-use replicas::partition::LaterStart;
+use conditions::Condition;
+use conditions::table::logs::{PRODUCERS_EVICTED, PRODUCERS_REJECTED};
+use conditions::table::store::STORE_FAILING;
 use security::{Operation, Resource};
-use storage::Truncation;
-use types::{NO_NODE, NodeId, TopicPartition};
-use wire::log_alerts::{Alert, Partition as Named};
+use types::NO_NODE;
+use wire::log_alerts::{Alert, Partition};
 use wire::{LOG_ALERTS_TAG, LogAlerts, Message, UnknownTags};
 
-use crate::node::Node;
+use super::conditions::HIDDEN_CAUSE;
 use crate::request::Context;
+use crate::survey;
 
 /// An alert names at most this many partitions.
 const MAX_NAMED: usize = 1_000;
 
-/// The affected partitions with a path each, by the kind of alert and the other broker that causes it.
-type Found = BTreeMap<(&'static str, NodeId), Vec<(TopicPartition, String)>>;
-
+/// Also brings the conditions of the logs up to date.
 pub(super) async fn tags(context: &Context) -> UnknownTags {
-    let node = context.node.clone();
     // Each can take milliseconds with 10,000 partitions, so they run in parallel.
-    let strays = tasks::blocking(move || find_strays(&node));
     let node = context.node.clone();
-    let (mut found, has_tiered) = tasks::blocking(move || examine_logs(&node)).await.unwrap_or_default();
+    let strays = tasks::blocking(move || survey::strays(&node));
+    let node = context.node.clone();
+    let mut found = tasks::blocking(move || survey::logs(&node)).await.unwrap_or_default();
     found.extend(strays.await.unwrap_or_default());
-    let alerts = found.into_iter().map(|((kind, broker_id), all)| {
-        let count = all.len() as i32;
-        let visible =
-            all.into_iter().filter(|it| context.would_allow(Operation::Describe, Resource::topic(&it.0.topic)));
-        let partitions = visible.take(MAX_NAMED).map(|(name, path)| Named {
-            topic: (&*name.topic).into(),
-            partition_index: name.partition,
-            path: path.into(),
-            ..Named::default()
-        });
-        Alert { kind: kind.into(), broker_id, count, partitions: partitions.collect(), ..Alert::default() }
-    });
-    let alerts = alerts.chain(store_alert(context, has_tiered));
-    let (alerts, mut tags) = (LogAlerts { alerts: alerts.collect(), ..LogAlerts::default() }, UnknownTags::default());
+    let mut alerts = BTreeMap::new();
+    for condition in &found {
+        let (kind, broker_id) = (condition.kind.name, condition.subject.node.unwrap_or(NO_NODE));
+        let empty = || Alert { kind: kind.into(), broker_id, ..Alert::default() };
+        add(context, alerts.entry((kind, broker_id)).or_insert_with(empty), condition);
+    }
+    let alerts = LogAlerts { alerts: alerts.into_values().collect(), ..LogAlerts::default() };
+    let mut tags = UnknownTags::default();
     if !alerts.alerts.is_empty()
         && let Ok(bytes) = alerts.to_bytes(0)
     {
@@ -48,73 +42,23 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
     tags
 }
 
-/// The cause is text in a tagged field of the alert.
-fn store_alert(context: &Context, has_tiered: bool) -> Option<Alert> {
-    let node = &context.node;
-    let mut cause = match &node.broker().remote {
-        Some(remote) => remote.problem().or_else(|| remote.store.failure().map(Into::into))?.to_string(),
-        None if has_tiered => "it has replicas of tiered topics, but no vltava.store.url".to_owned(),
-        None => return None,
-    };
-    // It contains the store's URL, and can name a topic.
-    if !context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER) {
-        "the broker's log has the details".clone_into(&mut cause);
+fn add(context: &Context, alert: &mut Alert, condition: &Condition) {
+    if condition.kind == &STORE_FAILING && alert.unknown_tags.is_empty() {
+        let may_see = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
+        let cause = if may_see { &condition.cause } else { HIDDEN_CAUSE };
+        alert.unknown_tags.push(LOG_ALERTS_TAG, cause.to_owned().into());
     }
-    let mut alert = Alert { kind: "store-failing".into(), ..Alert::default() };
-    alert.unknown_tags.push(LOG_ALERTS_TAG, cause.into());
-    Some(alert)
-}
-
-fn find_strays(node: &Node) -> Found {
-    let mut found = Found::new();
-    let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
-    for stray in online.flat_map(|directory| directory.strays().unwrap_or_default()) {
-        let kind = match stray.truncation {
-            Some(Truncation::Committed) => "truncated-committed",
-            Some(Truncation::Unconfirmed) => "truncated-unconfirmed",
-            Some(Truncation::AfterOutage) => "truncated-after-outage",
-            Some(Truncation::Refetched) | None => "stray-log",
-        };
-        found.entry((kind, NO_NODE)).or_default().push((stray.partition, stray.path.display().to_string()));
+    let (Some(topic), Some(partition_index)) = (&condition.subject.topic, condition.subject.partition) else { return };
+    alert.count += 1;
+    if alert.partitions.len() < MAX_NAMED && context.would_allow(Operation::Describe, Resource::topic(topic)) {
+        let names_topic = [&PRODUCERS_EVICTED, &PRODUCERS_REJECTED].contains(&condition.kind);
+        let path = if names_topic { Some(topic) } else { condition.subject.path.as_ref() };
+        let path = path.map_or("", String::as_str).into();
+        alert.partitions.push(Partition {
+            topic: topic.as_str().into(),
+            partition_index,
+            path,
+            ..Partition::default()
+        });
     }
-    found
-}
-
-/// Also returns whether a log is tiered, if the broker has no object store.
-fn examine_logs(node: &Node) -> (Found, bool) {
-    let (mut found, mut has_tiered, image) = (Found::new(), false, node.cluster.image());
-    let mut add = |kind, broker, name: &TopicPartition, path: String| {
-        found.entry((kind, broker)).or_default().push((name.clone(), path));
-    };
-    for name in node.directories.damaged() {
-        add("corrupt-log", NO_NODE, &name, name.to_string());
-    }
-    let partitions = &node.broker().partitions;
-    for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
-        let kind = if topic.is_rejecting { "producers-rejected" } else { "producers-evicted" };
-        // The partition with the most producers stands for the topic.
-        let count = image.topic(&topic.name).map_or(0, |it| it.partitions.len() as i32);
-        let local = partitions.topic(&topic.name);
-        let replicas = (0..count).filter_map(|number| local.as_ref()?.partition(number));
-        if let Some(largest) = replicas.max_by_key(|it| it.log().producer_count()) {
-            add(kind, NO_NODE, largest.log().partition(), topic.name);
-        }
-    }
-    if !partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
-        return (found, false);
-    }
-    partitions.for_each(|partition| {
-        has_tiered |= partition.log().is_tiered();
-        let name = partition.log().partition();
-        if partition.is_damaged() {
-            add("corrupt-log", NO_NODE, name, partition.log().path().display().to_string());
-        }
-        if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
-            add("missing-records", NO_NODE, name, partition.log().path().display().to_string());
-        }
-        for broker in replicas::compaction::awaited(&image, partition) {
-            add("compaction-waits", broker, name, String::new());
-        }
-    });
-    (found, has_tiered)
 }

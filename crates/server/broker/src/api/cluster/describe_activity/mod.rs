@@ -6,6 +6,7 @@
 
 mod alerts;
 mod client_metrics;
+mod conditions;
 mod groups;
 mod mirrors;
 mod page;
@@ -26,6 +27,9 @@ use crate::request::Context;
 pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -> DescribeActivityResponse {
     if mirrors::is_requested(&request.unknown_tags) {
         return Box::pin(mirrors::handle(&context, &request.unknown_tags)).await;
+    }
+    if let Some(code) = conditions::accept(&context, &request) {
+        return DescribeActivityResponse { error_code: code.code(), ..DescribeActivityResponse::default() };
     }
     let needs_cluster = request.include_status
         || request.include_history
@@ -70,6 +74,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if let Some(principal) = activity_tags::text(&request.unknown_tags, PRINCIPAL).and(context.principal()) {
         response.unknown_tags.push(PRINCIPAL, principal.to_string().into());
     }
+    conditions::add_listing(&context, &request, &mut response.unknown_tags);
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }
@@ -99,7 +104,8 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
         (request.include_clients, node.activity.clients.connection_count()),
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
-    rows * NAMED_BYTES + if request.include_groups { 2 * groups.offset_bytes() } else { 0 }
+    let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
+    rows * NAMED_BYTES + offsets + conditions::response_bytes(node, request)
 }
 
 fn status(node: &Node) -> Status {

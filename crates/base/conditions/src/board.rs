@@ -1,0 +1,289 @@
+//! `Conditions`: what one process has raised. It writes the log lines and the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use observe::{Page, Seldom};
+use parking_lot::Mutex;
+use runtime::{Clock, Random};
+use serde::{Deserialize, Serialize};
+use types::{Backoff, NodeId, TimestampMs};
+
+use crate::reports::Reports;
+use crate::{Active, Condition, Raiser, Rejected, Report, Retry, Severity, Source, Subject, table};
+
+/// A process lists this many conditions with one name, and only counts further ones.
+pub const MAX_PER_NAME: usize = 1_000;
+/// The log lines for one name in a minute.
+const LINES_PER_MINUTE: u32 = 20;
+
+/// The conditions of a process. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Conditions(Arc<Board>);
+
+#[derive(Debug)]
+struct Board {
+    clock: Clock,
+    random: Random,
+    state: Mutex<State>,
+    reports: Mutex<Reports>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    reporter: String,
+    node: Option<NodeId>,
+    /// The values of placeholders that are the same for all conditions.
+    values: BTreeMap<&'static str, String>,
+    names: BTreeMap<&'static str, OfName>,
+}
+
+#[derive(Debug, Default)]
+struct OfName {
+    entries: BTreeMap<Subject, Entry>,
+    unlisted: usize,
+    lines: Arc<Seldom>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    condition: Condition,
+    /// The raisers that hold it.
+    holders: usize,
+    since_ms: TimestampMs,
+    /// When it is announced. `None` afterwards.
+    due: Option<Duration>,
+}
+
+/// The conditions that hold now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Listing {
+    /// Errors first, then by name and subject.
+    pub conditions: Vec<Active>,
+    /// The conditions beyond the limit.
+    pub unlisted: Vec<Unlisted>,
+}
+
+/// The number of further conditions with one name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Unlisted {
+    /// The name of the row.
+    pub name: String,
+    /// How many are not listed.
+    pub count: usize,
+}
+
+/// How a raiser holds a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Held {
+    Listed,
+    Counted,
+}
+
+/// A log line. It is written after the locks are released, because the log may be on a disk that hangs.
+pub(crate) struct Line {
+    active: Active,
+    has_ended: bool,
+    limit: Arc<Seldom>,
+}
+
+impl Conditions {
+    /// The conditions of a node. `role` is `broker` or `controller`.
+    pub fn of_node(role: &str, id: NodeId, clock: Clock, random: Random) -> Conditions {
+        let conditions = Conditions::new(&format!("{role} {id}"), clock, random);
+        conditions.0.state.lock().node = Some(id);
+        conditions.set_value("file", "");
+        conditions
+    }
+
+    /// The conditions of a service. `reporter` names the process for an operator.
+    pub fn new(reporter: &str, clock: Clock, random: Random) -> Conditions {
+        let state = State { reporter: reporter.to_owned(), ..State::default() };
+        Conditions(Arc::new(Board { clock, random, state: Mutex::new(state), reports: Mutex::default() }))
+    }
+
+    /// Changes the name of the process, for a service that learns its address late.
+    pub fn set_reporter(&self, reporter: &str) {
+        reporter.clone_into(&mut self.0.state.lock().reporter);
+    }
+
+    /// Gives a placeholder its value in all conditions that are raised from now on. On a node, `{file}` is the argument
+    /// with which commands find its configuration.
+    pub fn set_value(&self, name: &'static str, value: &str) {
+        self.0.state.lock().values.insert(name, value.to_owned());
+    }
+
+    /// The number of conditions that this process holds, announced or not.
+    pub fn count(&self) -> usize {
+        let own: usize = self.0.state.lock().names.values().map(|it| it.entries.len()).sum();
+        own + self.0.reports.lock().conditions().count()
+    }
+
+    /// The name of the process.
+    pub fn reporter(&self) -> String {
+        self.0.state.lock().reporter.clone()
+    }
+
+    /// A handle with which one part raises and clears its conditions.
+    pub fn raiser(&self) -> Raiser {
+        Raiser::new(self.clone())
+    }
+
+    /// The retries of one operation.
+    pub fn retry(&self, backoff: Backoff) -> Retry {
+        Retry::new(self.raiser(), backoff, self.0.random.clone())
+    }
+
+    /// Announces the conditions whose patience has ended, and drops expired reports. Call it every second.
+    pub fn tick(&self) {
+        let now = self.0.clock.monotonic();
+        let mut lines = Vec::new();
+        let mut state = self.0.state.lock();
+        let State { reporter, node, names, .. } = &mut *state;
+        for of_name in names.values_mut() {
+            for entry in of_name.entries.values_mut() {
+                if entry.due.take_if(|due| *due <= now).is_some() {
+                    lines.push(entry.line(reporter, *node, false, &of_name.lines));
+                }
+            }
+        }
+        drop(state);
+        self.0.reports.lock().expire(now);
+        self.write(lines);
+    }
+
+    /// The conditions of this process, and those that services have reported to it.
+    pub fn list(&self) -> Listing {
+        self.tick();
+        let mut listing = Listing::default();
+        let state = self.0.state.lock();
+        for (name, of_name) in &state.names {
+            let described =
+                of_name.announced().map(|it| it.condition.describe(&state.reporter, state.node, it.since_ms));
+            listing.conditions.extend(described);
+            let count = of_name.announced_unlisted();
+            listing.unlisted.extend((count > 0).then(|| Unlisted { name: (*name).to_owned(), count }));
+        }
+        drop(state);
+        listing.conditions.extend(self.0.reports.lock().conditions().cloned());
+        listing.conditions.sort_by_key(|it| it.severity);
+        listing
+    }
+
+    /// Keeps a service's report until its next one, or until it expires. The caller has checked the owner's ACLs.
+    pub fn accept(&self, report: Report) -> Result<(), Rejected> {
+        self.0.reports.lock().accept(report, self.0.clock.monotonic())
+    }
+
+    /// Prints one series for each name that this process can have, and a start time for each that it has.
+    pub fn print(&self, page: &mut Page) {
+        let mut found: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
+        let mut add = |name, count: usize, since_ms: TimestampMs| {
+            let (sum, first_ms) = found.entry(name).or_insert((0, since_ms));
+            *sum += count;
+            *first_ms = since_ms.min(*first_ms);
+        };
+        let state = self.0.state.lock();
+        for (name, of_name) in &state.names {
+            if let Some(since_ms) = of_name.announced().map(|it| it.since_ms).min() {
+                add(*name, of_name.announced().count() + of_name.unlisted, since_ms);
+            }
+        }
+        let is_node = state.node.is_some();
+        drop(state);
+        for active in self.0.reports.lock().conditions() {
+            table::kind(&active.name).inspect(|kind| add(kind.name, 1, active.since_ms));
+        }
+        for kind in table::all().filter(|it| it.source == Source::Service || it.source == Source::Node && is_node) {
+            let labels = [("name", kind.name), ("severity", kind.severity.name())];
+            page.gauge("vltava_condition", &labels, found.get(kind.name).map_or(0.0, |(count, _)| *count as f64));
+            if let Some((_, since_ms)) = found.get(kind.name) {
+                page.gauge("vltava_condition_start_time_seconds", &labels, *since_ms as f64 / 1_000.0);
+            }
+        }
+    }
+
+    /// Adds or updates a condition. `held` is how the raiser has held it so far.
+    pub(crate) fn hold(&self, mut condition: Condition, held: Option<Held>, is_urgent: bool) -> (Held, Option<Line>) {
+        let now = self.0.clock.monotonic();
+        let mut state = self.0.state.lock();
+        for name in condition.missing_values() {
+            debug_assert!(state.values.contains_key(name), "{} has no value for {name}", condition.kind.name);
+            condition.values.extend(state.values.get(name).map(|value| (name.to_owned(), value.clone())));
+        }
+        let State { reporter, node, names, .. } = &mut *state;
+        let of_name = names.entry(condition.kind.name).or_default();
+        if held == Some(Held::Counted) {
+            of_name.unlisted -= 1;
+        }
+        if of_name.entries.len() >= MAX_PER_NAME && !of_name.entries.contains_key(&condition.subject) {
+            of_name.unlisted += 1;
+            return (Held::Counted, None);
+        }
+        let entry = of_name.entries.entry(condition.subject.clone()).or_insert_with(|| Entry {
+            condition: condition.clone(),
+            holders: 0,
+            since_ms: self.0.clock.now_ms(),
+            due: Some(now + condition.kind.patience),
+        });
+        entry.holders += usize::from(held != Some(Held::Listed));
+        entry.since_ms = condition.since_ms.unwrap_or(entry.since_ms);
+        entry.condition = condition;
+        let begins = entry.due.take_if(|due| is_urgent || *due <= now).is_some();
+        (Held::Listed, begins.then(|| entry.line(reporter, *node, false, &of_name.lines)))
+    }
+
+    /// Ends one raiser's hold on a condition.
+    pub(crate) fn release(&self, name: &str, subject: &Subject, held: Held) -> Option<Line> {
+        let mut state = self.0.state.lock();
+        let State { reporter, node, names, .. } = &mut *state;
+        let of_name = names.get_mut(name)?;
+        if held == Held::Counted {
+            of_name.unlisted -= 1;
+            return None;
+        }
+        let entry = of_name.entries.get_mut(subject)?;
+        entry.holders -= 1;
+        if entry.holders > 0 {
+            return None;
+        }
+        let entry = of_name.entries.remove(subject)?;
+        entry.due.is_none().then(|| entry.line(reporter, *node, true, &of_name.lines))
+    }
+
+    pub(crate) fn write(&self, lines: impl IntoIterator<Item = Line>) {
+        for Line { active, has_ended, limit } in lines {
+            let Active { name, severity, subject, problem, cause, remedy, .. } = &active;
+            let (condition, subject) = (name.as_str(), Some(subject.to_string()).filter(|it| !it.is_empty()));
+            limit.say_up_to(LINES_PER_MINUTE, self.0.clock.monotonic(), |left_out| match severity {
+                _ if has_ended => tracing::info!(target: "conditions", condition, subject, left_out, "cleared"),
+                Severity::Error => {
+                    tracing::error!(target: "conditions", condition, subject, cause, left_out, "{problem}; {remedy}");
+                }
+                Severity::Warning => {
+                    tracing::warn!(target: "conditions", condition, subject, cause, left_out, "{problem}; {remedy}");
+                }
+            });
+        }
+    }
+}
+
+impl OfName {
+    fn announced(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values().filter(|it| it.due.is_none())
+    }
+
+    /// Those beyond the limit have no timer of their own, so they count only beside an announced one.
+    fn announced_unlisted(&self) -> usize {
+        self.announced().next().map_or(0, |_| self.unlisted)
+    }
+}
+
+impl Entry {
+    fn line(&self, reporter: &str, node: Option<NodeId>, has_ended: bool, limit: &Arc<Seldom>) -> Line {
+        Line { active: self.condition.describe(reporter, node, self.since_ms), has_ended, limit: limit.clone() }
+    }
+}

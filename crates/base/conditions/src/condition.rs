@@ -1,0 +1,232 @@
+//! A condition as its part raises it, and as readers get it.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+use serde::{Deserialize, Serialize};
+use types::{NodeId, TimestampMs};
+
+use crate::{Kind, Owner, Severity, template};
+
+/// A longer cause is truncated.
+const MAX_CAUSE_BYTES: usize = 1_024;
+
+/// What a condition is about. The name and the subject identify a condition within a process.
+///
+/// A caller needs Describe on the topic and on the group. It needs Describe on the cluster if the subject has neither,
+/// or if it has a mirror or a path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct Subject {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connector: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
+    /// A file or a directory on the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// A configuration key, or another name that tells conditions of one kind apart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl Subject {
+    fn fields(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let number = |value: Option<i32>| value.map(|it| it.to_string());
+        let fields = [
+            ("node", number(self.node)),
+            ("mirror", self.mirror.clone()),
+            ("connector", self.connector.clone()),
+            ("task", number(self.task)),
+            ("group", self.group.clone()),
+            ("topic", self.topic.clone()),
+            ("partition", number(self.partition)),
+            ("path", self.path.clone()),
+            ("key", self.key.clone()),
+        ];
+        fields.into_iter().filter_map(|(name, value)| Some((name, value?)))
+    }
+
+    /// Whether it has every field of `filter`, with the same value.
+    pub fn matches(&self, filter: &Subject) -> bool {
+        filter.fields().all(|wanted| self.fields().any(|field| field == wanted))
+    }
+
+    /// Whether only a caller with Describe on the cluster may see a node's condition about it.
+    pub fn needs_cluster(&self) -> bool {
+        self.topic.is_none() && self.group.is_none() || self.mirror.is_some() || self.path.is_some()
+    }
+}
+
+/// `group workers, topic jobs, partition 0`.
+impl Display for Subject {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.fields().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// A condition that a part raises. [`Kind::because`] starts one, and the methods add its subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Condition {
+    /// Its row.
+    pub kind: &'static Kind,
+    /// What it is about.
+    pub subject: Subject,
+    /// Why it holds.
+    pub cause: String,
+    /// Further values for the row's placeholders.
+    pub values: BTreeMap<String, String>,
+    /// When it began, if that was before it is raised.
+    pub since_ms: Option<TimestampMs>,
+}
+
+impl Condition {
+    pub(crate) fn new(kind: &'static Kind, cause: &str) -> Condition {
+        let cause = cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].to_owned();
+        Condition { kind, subject: Subject::default(), cause, values: BTreeMap::new(), since_ms: None }
+    }
+
+    /// The node that it is about. By default `{node}` is the node that raises it.
+    pub fn node(mut self, node: NodeId) -> Condition {
+        self.subject.node = Some(node);
+        self
+    }
+
+    /// Adds a mirror to the subject.
+    pub fn mirror(mut self, mirror: impl Display) -> Condition {
+        self.subject.mirror = Some(mirror.to_string());
+        self
+    }
+
+    /// Adds a connector to the subject.
+    pub fn connector(mut self, connector: impl Display) -> Condition {
+        self.subject.connector = Some(connector.to_string());
+        self
+    }
+
+    /// Adds a connector's task to the subject.
+    pub fn task(mut self, task: i32) -> Condition {
+        self.subject.task = Some(task);
+        self
+    }
+
+    /// Adds a group to the subject.
+    pub fn group(mut self, group: impl Display) -> Condition {
+        self.subject.group = Some(group.to_string());
+        self
+    }
+
+    /// Adds a topic to the subject.
+    pub fn topic(mut self, topic: impl Display) -> Condition {
+        self.subject.topic = Some(topic.to_string());
+        self
+    }
+
+    /// Adds a partition to the subject.
+    pub fn partition(mut self, topic: impl Display, partition: i32) -> Condition {
+        self.subject.partition = Some(partition);
+        self.topic(topic)
+    }
+
+    /// Adds a file or a directory to the subject.
+    pub fn path(mut self, path: impl Display) -> Condition {
+        self.subject.path = Some(path.to_string());
+        self
+    }
+
+    /// Adds a configuration key or another name to the subject.
+    pub fn key(mut self, key: impl Display) -> Condition {
+        self.subject.key = Some(key.to_string());
+        self
+    }
+
+    /// Gives a placeholder its value.
+    pub fn with(mut self, name: &str, value: impl Display) -> Condition {
+        self.values.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Sets the start time of a condition that was stored.
+    pub fn since(self, since_ms: TimestampMs) -> Condition {
+        Condition { since_ms: Some(since_ms), ..self }
+    }
+
+    /// The row's placeholders that have no value.
+    pub(crate) fn missing_values(&self) -> Vec<&'static str> {
+        let names = template::placeholders(self.kind.problem).chain(template::placeholders(self.kind.remedy));
+        names.filter(|name| self.value(name, "", Some(0)).is_none()).collect()
+    }
+
+    fn value(&self, name: &str, reporter: &str, node: Option<NodeId>) -> Option<String> {
+        let in_subject = self.subject.fields().find(|(field, _)| *field == name).map(|(_, value)| value);
+        in_subject.or_else(|| self.values.get(name).cloned()).or_else(|| match name {
+            "reporter" => Some(reporter.to_owned()),
+            "node" => node.map(|id| id.to_string()),
+            _ => None,
+        })
+    }
+
+    /// The condition as readers get it. `reporter` has raised it, and `node` is its id if it is a node.
+    pub fn describe(&self, reporter: &str, node: Option<NodeId>, since_ms: TimestampMs) -> Active {
+        let values = |name: &str| self.value(name, reporter, node);
+        Active {
+            name: self.kind.name.to_owned(),
+            severity: self.kind.severity,
+            subject: self.subject.clone(),
+            reporter: reporter.to_owned(),
+            reporting_node: node,
+            since_ms,
+            problem: template::render(self.kind.problem, &values),
+            cause: self.cause.clone(),
+            remedy: template::render(self.kind.remedy, &values),
+            command: template::command(self.kind.remedy, &values),
+            values: self.values.clone(),
+            owner: None,
+        }
+    }
+}
+
+/// A condition that holds now. Its JSON is what brokers send and what commands print.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Active {
+    /// The name of its row.
+    pub name: String,
+    /// How bad it is.
+    pub severity: Severity,
+    /// What it is about.
+    pub subject: Subject,
+    /// The process that has raised it, such as `broker 1`.
+    pub reporter: String,
+    /// The id of that process, if it is a node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reporting_node: Option<NodeId>,
+    /// When it began, by the reporter's clock.
+    pub since_ms: TimestampMs,
+    /// What is wrong.
+    pub problem: String,
+    /// Why.
+    pub cause: String,
+    /// What to do.
+    pub remedy: String,
+    /// The remedy's first command, ready for a shell.
+    pub command: String,
+    /// The values of the row's placeholders that the subject lacks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<String, String>,
+    /// For a service's condition: the resource whose ACLs decide who sees it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}

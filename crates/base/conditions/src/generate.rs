@@ -1,0 +1,75 @@
+//! The manual's list and the Prometheus alert rules, from the table.
+
+use crate::{Kind, Source, table};
+
+/// The tables of `docs/conditions.md`.
+pub fn manual() -> String {
+    let mut text = String::new();
+    for (title, kinds) in table::FAMILIES {
+        text += &format!("### {title}\n\n| Name | Severity | Meaning | Remedy |\n|---|---|---|---|\n");
+        for kind in *kinds {
+            let patience = match kind.patience.as_secs() {
+                0 => String::new(),
+                seconds => format!(" A failure that may pass is reported after {seconds} s."),
+            };
+            let (name, severity, meaning) = (kind.name, kind.severity.name(), kind.meaning.trim());
+            text +=
+                &format!("| `{name}` | {severity} | {meaning}{patience} | {} |\n", sentence(&kind.general_remedy()));
+        }
+        text += "\n";
+    }
+    text
+}
+
+/// A Prometheus rule file with one alert for each condition that the metrics show.
+pub fn alert_rules() -> String {
+    let mut text =
+        "# Generated from crates/base/conditions/src/table.\ngroups:\n  - name: vltava\n    rules:\n".to_owned();
+    table::all().filter_map(rule).for_each(|rule| text += &rule);
+    text
+}
+
+fn rule(kind: &Kind) -> Option<String> {
+    let name = kind.name;
+    // A process has waited before it raises a condition. The other metrics also change during a routine restart.
+    let (expression, wait) = match kind.source {
+        Source::Cluster(expression) => (expression?.to_owned(), "2m"),
+        Source::Node | Source::Service => (format!("vltava_condition{{name=\"{name}\"}} > 0"), "0s"),
+    };
+    let lines = [
+        format!("- alert: Vltava{}", name.split('-').map(capitalized).collect::<String>()),
+        format!("  expr: {}", yaml(&expression)),
+        format!("  for: {wait}"),
+        format!("  labels: {{condition: {name}, severity: {}}}", kind.severity.name()),
+        "  annotations:".to_owned(),
+        format!("    summary: {}", yaml(&without_links(kind.meaning.trim()))),
+        format!("    description: {}", yaml(&sentence(&kind.general_remedy()))),
+        format!("    details: {}", yaml("`vltava cluster health` has the subject, the cause and the exact command.")),
+    ];
+    Some(lines.iter().map(|line| format!("      {line}\n")).collect())
+}
+
+fn capitalized(text: &str) -> String {
+    let mut characters = text.chars();
+    characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
+}
+
+fn sentence(text: &str) -> String {
+    capitalized(text) + "."
+}
+
+fn yaml(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// `[text](page.md)` becomes `text`.
+fn without_links(mut markdown: &str) -> String {
+    let mut text = String::new();
+    while let Some((before, rest)) = markdown.split_once("](")
+        && let Some((_, after)) = rest.split_once(')')
+    {
+        text += &before.replace('[', "");
+        markdown = after;
+    }
+    text + markdown
+}

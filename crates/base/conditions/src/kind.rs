@@ -1,0 +1,119 @@
+//! One row of the table.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Condition, template};
+
+/// How bad a condition is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Work has stopped, or data is gone. A check fails.
+    Error,
+    /// Something is at risk. A check passes, unless it is strict.
+    #[default]
+    Warning,
+}
+
+impl Severity {
+    /// The name in metrics, JSON and text.
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Error => "error",
+            Severity::Warning => "warning",
+        }
+    }
+}
+
+/// Who finds a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A broker or a controller raises it.
+    Node,
+    /// A service raises it, and reports it to a broker.
+    Service,
+    /// `cluster health` finds it in the state of the whole cluster. The PromQL expression, if any, finds it in metrics.
+    Cluster(Option<&'static str>),
+}
+
+/// A kind of condition.
+///
+/// `problem` and `remedy` are templates. `{topic}` and the other fields of [`Subject`](crate::Subject) stand for the
+/// subject, `{reporter}` for the process that raised it, and any other name for a value from [`Condition::with`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct Kind {
+    /// The stable name for scripts and alerts.
+    pub name: &'static str,
+    /// How bad it is.
+    pub severity: Severity,
+    /// Who finds it.
+    pub source: Source,
+    /// The row's doc comment, for the manual and the alert. Its links are relative to `docs`.
+    pub meaning: &'static str,
+    /// What is wrong. A finding groups the conditions for which this text is the same.
+    pub problem: &'static str,
+    /// The cause, for a kind that always has the same one.
+    pub usual_cause: &'static str,
+    /// What to do. The first text in backticks is a whole command.
+    pub remedy: &'static str,
+    /// How long it must last before it is announced.
+    pub patience: Duration,
+    /// The cause can quote a node's configuration, so only callers with DescribeConfigs on the cluster see it.
+    pub has_private_cause: bool,
+}
+
+impl Kind {
+    pub(crate) const fn error(name: &'static str) -> Kind {
+        Kind {
+            name,
+            severity: Severity::Error,
+            source: Source::Node,
+            meaning: "",
+            problem: "",
+            usual_cause: "",
+            remedy: "",
+            patience: Duration::ZERO,
+            has_private_cause: false,
+        }
+    }
+
+    pub(crate) const fn warning(name: &'static str) -> Kind {
+        Kind { severity: Severity::Warning, ..Kind::error(name) }
+    }
+
+    pub(crate) const fn source(self, source: Source) -> Kind {
+        Kind { source, ..self }
+    }
+
+    pub(crate) const fn problem(self, problem: &'static str) -> Kind {
+        Kind { problem, ..self }
+    }
+
+    pub(crate) const fn cause(self, usual_cause: &'static str) -> Kind {
+        Kind { usual_cause, ..self }
+    }
+
+    pub(crate) const fn remedy(self, remedy: &'static str) -> Kind {
+        Kind { remedy, ..self }
+    }
+
+    pub(crate) const fn after_seconds(self, seconds: u64) -> Kind {
+        Kind { patience: Duration::from_secs(seconds), ..self }
+    }
+
+    pub(crate) const fn private_cause(self) -> Kind {
+        Kind { has_private_cause: true, ..self }
+    }
+
+    /// A condition of this kind. The cause must not contain secrets or the values of records.
+    pub fn because(&'static self, cause: impl std::fmt::Display) -> Condition {
+        Condition::new(self, &cause.to_string())
+    }
+
+    /// The remedy with upper-case placeholders, such as `TOPIC`.
+    pub fn general_remedy(&self) -> String {
+        template::render(self.remedy, &|_| None)
+    }
+}

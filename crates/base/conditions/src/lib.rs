@@ -1,0 +1,28 @@
+//! A condition is something that has stopped or is at risk. It has a name, a severity, a subject, a start time, a cause
+//! and a remedy.
+//!
+//! ```text
+//! the affected part ─▶ Raiser or Retry ─▶ Conditions ─▶ a log line each way, and vltava_condition{name, severity}
+//!                                                    └▶ Listing ─▶ cluster health, `describe`, the console
+//! ```
+//!
+//! The affected part raises it, because only that part knows the cause. Each [`Kind`] is a row of the [`table`], from
+//! which the manual's list and the alert rules are generated. Services send their conditions to a broker as a [`Report`].
+
+mod board;
+mod condition;
+mod generate;
+mod kind;
+mod raiser;
+mod reports;
+mod retry;
+pub mod table;
+mod template;
+
+pub use board::{Conditions, Listing, MAX_PER_NAME, Unlisted};
+pub use condition::{Active, Condition, Subject};
+pub use generate::{alert_rules, manual};
+pub use kind::{Kind, Severity, Source};
+pub use raiser::Raiser;
+pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
+pub use retry::Retry;

@@ -1,0 +1,84 @@
+//! `Raiser`: the conditions of one part. They end with it, so a task that stops or a leader that moves leaves none behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+
+use crate::board::Held;
+use crate::{Condition, Conditions, Kind, Subject};
+
+type Key = (&'static str, Subject);
+
+/// Raises and clears conditions. Dropping it clears them.
+///
+/// Raising a condition again updates its cause and keeps its start time. One that several raisers hold ends with the last.
+#[derive(Debug)]
+pub struct Raiser {
+    conditions: Conditions,
+    held: Mutex<BTreeMap<Key, Held>>,
+}
+
+impl Raiser {
+    pub(crate) fn new(conditions: Conditions) -> Raiser {
+        Raiser { conditions, held: Mutex::default() }
+    }
+
+    /// Raises a condition that may pass. It is announced when it has lasted for the patience of its kind.
+    ///
+    /// Raise it before an operation that can hang, and clear it afterwards.
+    pub fn raise(&self, condition: Condition) {
+        self.hold(condition, false);
+    }
+
+    /// Raises a condition that cannot pass without an operator. It is announced at once.
+    pub fn raise_now(&self, condition: Condition) {
+        self.hold(condition, true);
+    }
+
+    /// Raises these conditions, and clears all others of this raiser.
+    pub fn set(&self, conditions: impl IntoIterator<Item = Condition>) {
+        let conditions: Vec<Condition> = conditions.into_iter().collect();
+        let kept: BTreeSet<(&str, &Subject)> = conditions.iter().map(|it| (it.kind.name, &it.subject)).collect();
+        self.release(|name, subject| !kept.contains(&(name, subject)));
+        conditions.into_iter().for_each(|it| self.raise(it));
+    }
+
+    /// Clears the conditions of this kind whose subject matches.
+    pub fn clear_where(&self, kind: &Kind, matches: impl Fn(&Subject) -> bool) {
+        self.release(|name, subject| name == kind.name && matches(subject));
+    }
+
+    /// Clears all conditions of this raiser.
+    pub fn clear(&self) {
+        self.release(|_, _| true);
+    }
+
+    /// Clears all conditions of this raiser but the one with this name and subject.
+    pub(crate) fn clear_except(&self, kept: &Condition) {
+        self.release(|name, subject| name != kept.kind.name || *subject != kept.subject);
+    }
+
+    fn hold(&self, condition: Condition, is_urgent: bool) {
+        let key = (condition.kind.name, condition.subject.clone());
+        let mut all = self.held.lock();
+        let (held, line) = self.conditions.hold(condition, all.get(&key).copied(), is_urgent);
+        all.insert(key, held);
+        drop(all);
+        self.conditions.write(line);
+    }
+
+    fn release(&self, has_ended: impl Fn(&'static str, &Subject) -> bool) {
+        let mut all = self.held.lock();
+        let ended = all.extract_if(.., |(name, subject), _| has_ended(name, subject));
+        let lines: Vec<_> =
+            ended.filter_map(|((name, subject), held)| self.conditions.release(name, &subject, held)).collect();
+        drop(all);
+        self.conditions.write(lines);
+    }
+}
+
+impl Drop for Raiser {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

@@ -1,0 +1,101 @@
+//! What a broker raises about its logs and replicas.
+
+use crate::Kind;
+
+const RECOVER: &str =
+    "read the copy with `vltava log dump --records {path}`, produce what is needed again, and run `rm -r {path}`";
+
+kinds! {
+    /// A replica is [corrupt](operating.md#corruption) and not repaired yet.
+    CORRUPT_LOG = Kind::error("corrupt-log")
+        .problem("{reporter} has corrupt logs")
+        .cause("no other replica has supplied the records yet")
+        .remedy("start all replicas; if this stays, run `vltava log verify {path}` and restore a backup");
+
+    /// A broker has a copy of committed records that it [truncated](cluster.md#truncated-records).
+    TRUNCATED_COMMITTED = Kind::error("truncated-committed")
+        .problem("{reporter} truncated committed records")
+        .cause("a leader did not have them, as after an unclean election")
+        .remedy(RECOVER);
+
+    /// A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.
+    TRUNCATED_AFTER_OUTAGE = Kind::error("truncated-after-outage")
+        .problem("{reporter} truncated records that may have been acknowledged")
+        .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
+        .remedy(RECOVER);
+
+    /// A broker has a copy of batches that it truncated because they followed a torn or corrupt one.
+    TRUNCATED_UNCONFIRMED = Kind::warning("truncated-unconfirmed")
+        .problem("{reporter} truncated records that may have been committed")
+        .cause("they followed a torn or corrupt batch at the start, or Apache Kafka or an earlier version handled \
+             the election")
+        .remedy(RECOVER);
+
+    /// A replica [starts later than its leader](cluster.md#deleted-records), and is about to be fetched again.
+    MISSING_RECORDS = Kind::error("missing-records")
+        .problem("logs on {reporter} lack their first records")
+        .cause("files were removed, or a wrong clock expired them; each log is fetched again once its leader's is verified")
+        .remedy("if this stays, repair the leader's log; or stop the broker and run `rm -r {path}`");
+
+    /// A broker has [set a log aside](operating.md#stray-logs).
+    STRAY_LOG = Kind::warning("stray-log")
+        .problem("{reporter} has set logs aside")
+        .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
+        .remedy("check the log with `vltava log dump {path}`, and run `rm -r {path}` when the ISR is complete");
+
+    /// A follower cannot fetch from a leader that is not fenced.
+    LEADER_UNREACHABLE = Kind::error("leader-unreachable")
+        .problem("{reporter} cannot fetch from broker {node}")
+        .remedy(
+            "correct the network, the credentials or advertised.listeners of broker {node}; if it is lost for good, run \
+             `vltava cluster drain {node}`",
+        )
+        .private_cause()
+        .after_seconds(8);
+
+    /// The leader rejects the fetches of one replica, or the replica cannot be written.
+    REPLICA_STUCK = Kind::error("replica-stuck")
+        .problem("{reporter} cannot replicate partitions")
+        .remedy("remove the cause, or move the broker's replicas away with `vltava cluster drain {node}`")
+        .after_seconds(8);
+
+    /// A compacted log cannot be compacted, so it grows.
+    COMPACTION_FAILED = Kind::warning("compaction-failed")
+        .problem("{reporter} cannot compact logs")
+        .remedy("check the log with `vltava log verify {path}`, remove the cause, and restart the broker");
+
+    /// A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked.
+    TRANSACTION_HANGING = Kind::error("transaction-hanging")
+        .problem("open transactions block read_committed consumers")
+        .remedy(
+            "if `vltava transactions find-hanging {topic}:{partition} --longer-than-ms {timeout}` lists it, run \
+             `vltava transactions abort {topic}:{partition} --start-offset {offset}`; otherwise its coordinator is down",
+        );
+
+    /// Compacted logs [keep tombstones](cluster.md#compaction-and-absent-replicas) for an absent replica.
+    COMPACTION_WAITS = Kind::warning("compaction-waits")
+        .problem("compacted logs grow on {reporter}")
+        .cause("expired tombstones and transaction markers stay until every replica has them")
+        .remedy("start broker {node} or make it reachable; if it is lost for good, run `vltava cluster drain {node}`");
+
+    /// A topic has [too many producer ids](limits.md#producers), and rejects new producers.
+    PRODUCERS_REJECTED = Kind::warning("producers-rejected")
+        .problem("{reporter} rejects new producers of {topic}")
+        .cause("too many producer ids have used up the topic's part of vltava.producer.memory.bytes")
+        .remedy(
+            "make the applications reuse their producers; idle ones expire after an hour, or sooner after \
+             `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise \
+             vltava.memory.bytes",
+        );
+
+    /// A partition has evicted [idle producers](limits.md#producers) within the last five minutes.
+    PRODUCERS_EVICTED = Kind::warning("producers-evicted")
+        .problem("{reporter} evicts idle producers of {topic}")
+        .cause("too many producer ids have reached vltava.max.producers.per.partition; a retry of an evicted producer \
+             can be written twice")
+        .remedy(
+            "make the applications reuse their producers, or expire idle ones sooner with \
+             `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise \
+             vltava.max.producers.per.partition and vltava.memory.bytes",
+        );
+}

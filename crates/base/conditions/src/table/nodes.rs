@@ -1,0 +1,80 @@
+//! What a node raises about itself.
+
+use crate::Kind;
+
+kinds! {
+    /// A read, a write or an fsync does not return, so the node [is unfit](cluster.md#unfit-nodes).
+    HUNG_DISK = Kind::error("hung-disk")
+        .problem("node {node} is unfit")
+        .remedy(
+            "check the volume and the kernel log; the node returns by itself, or \
+             `vltava cluster drain {node}` moves its replicas away",
+        );
+
+    /// A log directory rejects producers for lack of space, so the node [is unfit](cluster.md#unfit-nodes).
+    FULL_DISK = Kind::error("full-disk")
+        .problem("node {node} is unfit")
+        .remedy(
+            "free disk space, enlarge the disk, or lower retention.bytes or retention.ms of the largest topics in \
+             `vltava logdirs describe --broker {node}`",
+        );
+
+    /// A broker does not apply committed metadata, so it [is unfit](cluster.md#unfit-nodes).
+    STALE_METADATA = Kind::error("stale-metadata")
+        .problem("node {node} is unfit")
+        .remedy("check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it");
+
+    /// A broker's writes to the object store fail or hang, so it [is unfit](cluster.md#unfit-nodes).
+    DENIED_STORE = Kind::error("denied-store")
+        .problem("node {node} is unfit")
+        .remedy("correct the node's credentials or its network; `vltava store check {file}` on the node tests them");
+
+    /// A broker's heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced.
+    CONTROLLER_FAILING = Kind::error("controller-failing")
+        .problem("requests of {reporter} to the controller fail")
+        .remedy(
+            "start the controllers that `vltava quorum describe` lacks, or correct the broker's network, its credentials \
+             or its ClusterAction permission",
+        )
+        .after_seconds(5);
+
+    /// A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this.
+    BROKER_UNREGISTERED = Kind::error("broker-unregistered")
+        .problem("{reporter} has been unregistered and leads no partitions")
+        .remedy("stop it; to register it again, start it with `vltava serve {file}`");
+
+    /// Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has.
+    INTERNAL_TOPIC_MISSING = Kind::error("internal-topic-missing")
+        .problem("{key} cannot be created, so its coordinators do not run")
+        .remedy("start the missing brokers, or create it with fewer replicas: `vltava topics create {key} {flags...}`")
+        .after_seconds(5);
+
+    /// A node has used 7/8 of a [limit](limits.md#memory-budget). At the limit it rejects new state of that kind.
+    LIMIT_REACHED = Kind::warning("limit-reached")
+        .problem("{reporter} is at or near {key}")
+        .remedy("delete what is not needed, or restart the node with a higher limit: `vltava serve {file} {flags...}`");
+
+    /// A node has closed new connections at a [connection limit](limits.md#connections) within the last 10 s.
+    CONNECTIONS_REJECTED = Kind::warning("connections-rejected")
+        .problem("{reporter} rejects connections at {key}")
+        .remedy("stop clients that leak connections, or run `vltava configs alter --broker {node} --set {key}={limit}`");
+
+    /// A node uses 3/4 of its [open file limit](limits.md#open-files), so producers to further partitions wait.
+    OPEN_FILES_LOW = Kind::warning("open-files-low")
+        .problem("{reporter} is running out of file descriptors")
+        .remedy("restart the node with a higher limit, as with `prlimit --nofile={limit} vltava serve {file}`")
+        .after_seconds(5);
+
+    /// The certificate of a listener has expired, or expires soon.
+    CERTIFICATE_EXPIRING = Kind::warning("certificate-expiring")
+        .problem("the certificate of listener {key} on {reporter} is at its end")
+        .remedy("replace its file, which needs no restart; `vltava serve {file} --check` tests the new one")
+        .private_cause();
+
+    /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.
+    TOKEN_KEYS_FAILING = Kind::warning("token-keys-failing")
+        .problem("{reporter} cannot load the token signing keys of listener {key}")
+        .remedy("make the URL reachable that `vltava configs describe --broker {node} --all` shows for the JWKS endpoint")
+        .private_cause()
+        .after_seconds(3);
+}

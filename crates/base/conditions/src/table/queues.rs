@@ -1,0 +1,5 @@
+//! What the coordinators and the share partitions raise.
+
+use crate::Kind;
+
+kinds! {}

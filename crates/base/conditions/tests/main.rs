@@ -1,0 +1,4 @@
+//! The tests of the conditions.
+
+mod board;
+mod table;

@@ -1,0 +1,73 @@
+//! `vltava cluster conditions`: each condition that a broker or a service has raised, with its own remedy.
+
+use clap::Args;
+use conditions::Subject;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use types::ErrorCode;
+use vltava_client::Admin;
+
+use super::snapshot::require_brokers;
+
+/// List what has stopped or is at risk, with the command that ends each condition.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "It needs only Describe on the subjects. `vltava cluster health` summarizes the same conditions, \
+also checks the cluster as a whole, and has an exit code for scripts.
+
+Examples:
+  vltava cluster conditions
+  vltava cluster conditions --group workers
+  vltava cluster conditions --name stray-log --json"
+)]
+pub(super) struct Conditions {
+    /// Only conditions with this name.
+    #[arg(long)]
+    name: Option<String>,
+    /// Only those about this topic.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only those about this group.
+    #[arg(long)]
+    group: Option<String>,
+    /// Only those about this mirror.
+    #[arg(long)]
+    mirror: Option<String>,
+    /// Only those about this connector.
+    #[arg(long)]
+    connector: Option<String>,
+}
+
+impl Conditions {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        require_brokers(admin)?;
+        let Conditions { name, topic, group, mirror, connector } = self;
+        if let Some(name) = &name {
+            let known: Vec<&'static str> = conditions::table::all().map(|kind| kind.name).collect();
+            terminal::parse::warn_of_unknown("condition", &known, name);
+        }
+        let filter = Subject { topic, group, mirror, connector, ..Subject::default() };
+        let (mut listing, failures) = health::conditions::read_all(admin, &filter).await?;
+        listing.conditions.retain(|it| name.as_ref().is_none_or(|name| *name == it.name));
+        listing.unlisted.retain(|it| name.as_ref().is_none_or(|name| *name == it.name));
+        let mut report = Report::new();
+        listing.conditions.iter().for_each(|active| crate::conditions::print(&mut report, active));
+        for unlisted in &listing.unlisted {
+            report.line(format!("{}: {} more are beyond the limit, or hidden by ACLs", unlisted.name, unlisted.count));
+        }
+        if listing.conditions.is_empty() && listing.unlisted.is_empty() && failures.is_empty() {
+            report.line("no conditions");
+        }
+        for (broker, error) in &failures {
+            match error.code() {
+                Some(ErrorCode::UnsupportedVersion) => {
+                    report.refuse("broker", broker, "Apache Kafka has no conditions; run `vltava cluster health`");
+                }
+                _ => report.fail("broker", broker, error),
+            }
+        }
+        report.set("conditions", serde_json::to_value(&listing.conditions).unwrap_or_default());
+        report.set("unlisted", serde_json::to_value(&listing.unlisted).unwrap_or_default());
+        Ok(report)
+    }
+}

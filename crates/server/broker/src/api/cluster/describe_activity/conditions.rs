@@ -1,0 +1,92 @@
+//! The conditions of this broker, and the reports of services. Both travel as JSON in tagged fields.
+//!
+//! Authorization: a caller sees the conditions of the subjects that it may describe. With Describe on the cluster, it also
+//! gets the number of the broker's others. A report needs Read on the service's group, or Write on its topic.
+
+use std::collections::BTreeMap;
+
+use conditions::{Active, Listing, MAX_PER_NAME, MAX_REPORT_BYTES, Owner, Report, Subject, Unlisted, table};
+use security::{Operation, Resource};
+use types::ErrorCode;
+use wire::activity_tags::text;
+use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
+use wire::{DescribeActivityRequest, UnknownTags};
+
+use crate::node::Node;
+use crate::request::Context;
+
+/// Stands for a cause that can quote the node's configuration.
+pub(super) const HIDDEN_CAUSE: &str = "the broker's log has the details";
+/// The names divide this many conditions in one response. The rest is counted.
+const MAX_LISTED: usize = 2 * MAX_PER_NAME;
+/// About the memory of one condition while it is listed.
+const CONDITION_BYTES: usize = 2_048;
+
+/// The memory that the response needs.
+pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
+    text(&request.unknown_tags, CONDITIONS_TAG).map_or(0, |_| node.conditions.count() * CONDITION_BYTES)
+}
+
+/// Keeps the report in a request. `None` if it has none.
+pub(super) fn accept(context: &Context, request: &DescribeActivityRequest) -> Option<ErrorCode> {
+    let json = text(&request.unknown_tags, CONDITIONS_REPORT_TAG)?;
+    let report = (json.len() <= MAX_REPORT_BYTES).then(|| serde_json::from_str::<Report>(json));
+    let Some(Ok(report)) = report else { return Some(ErrorCode::InvalidRequest) };
+    Some(match &report.owner {
+        Owner::Group(id) if !context.allows(Operation::Read, Resource::group(id)) => {
+            ErrorCode::GroupAuthorizationFailed
+        }
+        Owner::Topic(name) if !context.allows(Operation::Write, Resource::topic(name)) => {
+            ErrorCode::TopicAuthorizationFailed
+        }
+        _ => context.node.conditions.accept(report).map_or(ErrorCode::ThrottlingQuotaExceeded, |()| ErrorCode::None),
+    })
+}
+
+/// Adds the listing to the response's tags if the request has a valid filter.
+pub(super) fn add_listing(context: &Context, request: &DescribeActivityRequest, tags: &mut UnknownTags) {
+    let json = text(&request.unknown_tags, CONDITIONS_TAG).filter(|json| json.len() <= MAX_REPORT_BYTES);
+    if let Some(Ok(filter)) = json.map(serde_json::from_str)
+        && let Ok(json) = serde_json::to_vec(&listing(context, &filter))
+    {
+        tags.push(CONDITIONS_TAG, json.into());
+    }
+}
+
+fn listing(context: &Context, filter: &Subject) -> Listing {
+    let all = context.node.conditions.list();
+    // With a filter, a count would tell about a subject that the caller may not describe.
+    let counts_hidden = *filter == Subject::default() && context.would_allow(Operation::Describe, Resource::CLUSTER);
+    let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
+    let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
+    unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|it| (it.name, it.count)));
+    let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
+    for mut active in all.conditions.into_iter().filter(|it| it.subject.matches(filter)) {
+        if !may_see(context, &active) {
+            *unlisted.entry(active.name).or_default() += usize::from(counts_hidden && active.owner.is_none());
+            continue;
+        }
+        if !may_see_configs && table::kind(&active.name).is_some_and(|kind| kind.has_private_cause) {
+            HIDDEN_CAUSE.clone_into(&mut active.cause);
+        }
+        visible.entry(active.name.clone()).or_default().push(active);
+    }
+    let per_name = MAX_LISTED / visible.len().max(1);
+    for (name, conditions) in &mut visible {
+        *unlisted.entry(name.clone()).or_default() += conditions.len().saturating_sub(per_name);
+        conditions.truncate(per_name);
+    }
+    let unlisted = unlisted.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| Unlisted { name, count });
+    Listing { conditions: visible.into_values().flatten().collect(), unlisted: unlisted.collect() }
+}
+
+fn may_see(context: &Context, active: &Active) -> bool {
+    let scope = match &active.owner {
+        Some(Owner::Group(id)) => Some(Resource::group(id)),
+        Some(Owner::Topic(name)) => Some(Resource::topic(name)),
+        None => active.subject.needs_cluster().then_some(Resource::CLUSTER),
+    };
+    let Subject { topic, group, .. } = &active.subject;
+    let resources = [scope, topic.as_deref().map(Resource::topic), group.as_deref().map(Resource::group)];
+    resources.into_iter().flatten().all(|resource| context.would_allow(Operation::Describe, resource))
+}

@@ -1,0 +1,38 @@
+//! The coordinators' topics that clients wait for, because the cluster has fewer brokers than their replication factor.
+
+use std::time::Duration;
+
+use conditions::table::nodes::INTERNAL_TOPIC_MISSING;
+use wire::create_topics_request::Topic;
+
+use crate::node::{MissingTopic, Node};
+
+/// Clients retry within seconds, so after this time none waits any more.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// A client needs the topic `name`, and the controller has rejected `wanted`.
+pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic) {
+    let brokers = active_brokers(node);
+    let mut flags = format!("--partitions {} --replication-factor {brokers}", wanted.num_partitions);
+    for config in &wanted.configs {
+        let value = config.value.as_deref().unwrap_or_default();
+        let min_isr = value.parse().ok().filter(|_| config.name == "min.insync.replicas");
+        let value = min_isr.map_or(value.to_owned(), |count| brokers.min(count).to_string());
+        flags += &format!(" --config {}={value}", config.name);
+    }
+    let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
+    let (mut missing, needed_at) = (node.surveyed.missing_topics.lock(), node.clock.monotonic());
+    let topic = missing.entry(name).or_insert_with(|| MissingTopic { needed_at, raiser: node.conditions.raiser() });
+    topic.needed_at = needed_at;
+    topic.raiser.raise(INTERNAL_TOPIC_MISSING.because(cause).key(name).with("flags", flags));
+}
+
+pub(super) fn clear_ended(node: &Node) {
+    let (image, now) = (node.cluster.image(), node.clock.monotonic());
+    let mut missing = node.surveyed.missing_topics.lock();
+    missing.retain(|name, it| image.topic(name).is_none() && now < it.needed_at + FORGET_AFTER);
+}
+
+fn active_brokers(node: &Node) -> usize {
+    node.cluster.image().brokers().values().filter(|broker| broker.is_active()).count().max(1)
+}

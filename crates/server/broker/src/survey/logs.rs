@@ -1,0 +1,78 @@
+//! The problems of this broker's logs. Both functions raise what they find, and return it.
+
+use std::sync::atomic::Ordering;
+
+use conditions::table::logs::*;
+use conditions::table::store::STORE_FAILING;
+use conditions::{Condition, Kind};
+use replicas::partition::LaterStart;
+use storage::Truncation;
+use types::TopicPartition;
+
+use crate::node::Node;
+
+fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
+    kind.because(cause).partition(&name.topic, name.partition)
+}
+
+/// The logs and the truncated records that were set aside. Lists the directories.
+pub(crate) fn strays(node: &Node) -> Vec<Condition> {
+    let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
+    let found = online.flat_map(|directory| directory.strays().unwrap_or_default()).map(|stray| {
+        let kind = match stray.truncation {
+            Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
+            Some(Truncation::Unconfirmed) => &TRUNCATED_UNCONFIRMED,
+            Some(Truncation::AfterOutage) => &TRUNCATED_AFTER_OUTAGE,
+            Some(Truncation::Refetched) | None => &STRAY_LOG,
+        };
+        about(kind, &stray.partition, kind.usual_cause).path(stray.path.display())
+    });
+    let found: Vec<Condition> = found.collect();
+    node.surveyed.strays.set(found.iter().cloned());
+    found
+}
+
+/// The logs in use. Only a broker has them.
+pub(crate) fn logs(node: &Node) -> Vec<Condition> {
+    let (mut found, mut has_tiered, image) = (Vec::new(), false, node.cluster.image());
+    let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
+    for (name, path) in node.directories.damaged_paths() {
+        found.push(usual(&CORRUPT_LOG, &name).path(path.display()));
+    }
+    let partitions = &node.broker().partitions;
+    for topic in node.memory.logs.flooded_topics(node.clock.monotonic()) {
+        let kind = if topic.is_rejecting { &PRODUCERS_REJECTED } else { &PRODUCERS_EVICTED };
+        // The partition with the most producers stands for the topic.
+        let count = image.topic(&topic.name).map_or(0, |it| it.partitions.len() as i32);
+        let local = partitions.topic(&topic.name);
+        let replicas = (0..count).filter_map(|number| local.as_ref()?.partition(number));
+        let largest = replicas.max_by_key(|it| it.log().producer_count());
+        found.extend(largest.map(|it| usual(kind, it.log().partition())));
+    }
+    if partitions.activity().has_had_alerts.load(Ordering::Relaxed) {
+        partitions.for_each(|partition| {
+            let log = partition.log();
+            has_tiered |= log.is_tiered();
+            if partition.is_damaged() {
+                found.push(usual(&CORRUPT_LOG, log.partition()).path(log.path().display()));
+            }
+            if matches!(partition.later_start(), Some(LaterStart::Confirmed | LaterStart::Replaceable)) {
+                found.push(usual(&MISSING_RECORDS, log.partition()).path(log.path().display()));
+            }
+            let awaited = replicas::compaction::awaited(&image, partition);
+            found.extend(awaited.into_iter().map(|broker| usual(&COMPACTION_WAITS, log.partition()).node(broker)));
+        });
+    }
+    found.extend(store(node, has_tiered));
+    node.surveyed.logs.set(found.iter().cloned());
+    found
+}
+
+fn store(node: &Node, has_tiered: bool) -> Option<Condition> {
+    match &node.broker().remote {
+        Some(remote) => {
+            remote.problem().or_else(|| remote.store.failure().map(Into::into)).map(|it| STORE_FAILING.because(it))
+        }
+        None => has_tiered.then(|| STORE_FAILING.because("it has replicas of tiered topics, but no vltava.store.url")),
+    }
+}

@@ -1,0 +1,76 @@
+//! Raises the conditions that follow from the node's state rather than from a failed operation: its fitness, its logs,
+//! its limits and its certificates.
+
+mod internal_topics;
+mod limits;
+mod logs;
+mod transactions;
+
+use std::time::Duration;
+
+use conditions::table::nodes::{CERTIFICATE_EXPIRING, TOKEN_KEYS_FAILING};
+use conditions::{Condition, Raiser, table};
+
+pub(crate) use self::internal_topics::note_missing_topic;
+pub(crate) use self::logs::{logs, strays};
+use self::transactions::OpenTransactions;
+use crate::authentication::Bearer;
+use crate::node::Node;
+
+/// A survey visits each partition, so it does not run every second.
+const INTERVAL: Duration = Duration::from_secs(4);
+
+/// What one survey keeps for the next.
+pub(crate) struct Survey {
+    due: Duration,
+    raiser: Raiser,
+    transactions: OpenTransactions,
+    /// The directories' count of new strays when they last had none.
+    strays_added: Option<usize>,
+}
+
+impl Survey {
+    pub(crate) fn new(node: &Node) -> Survey {
+        let raiser = node.conditions.raiser();
+        Survey { due: Duration::ZERO, raiser, transactions: OpenTransactions::default(), strays_added: None }
+    }
+
+    /// Waits for the disk.
+    pub(crate) fn run_if_due(&mut self, node: &Node) {
+        let now = node.clock.monotonic();
+        if now < self.due {
+            return;
+        }
+        self.due = now + INTERVAL;
+        fitness(node);
+        internal_topics::clear_ended(node);
+        let found = limits::conditions(node).into_iter().chain(listeners(node));
+        self.raiser.set(found.chain(self.transactions.conditions(node)));
+        if node.broker.is_some() {
+            logs(node);
+        }
+        // An idle node does not list its directories.
+        let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();
+        if self.strays_added != Some(added) {
+            self.strays_added = strays(node).is_empty().then_some(added);
+        }
+    }
+}
+
+/// Raises the causes for which the node is unfit.
+pub(crate) fn fitness(node: &Node) {
+    let conditions = node.fitness.problems().into_iter().filter_map(|problem| {
+        let condition = table::kind(problem.cause.name())?.because(problem.describe());
+        Some(if problem.path.is_empty() { condition } else { condition.path(&problem.path) })
+    });
+    node.surveyed.fitness.set(conditions);
+}
+
+fn listeners(node: &Node) -> impl Iterator<Item = Condition> {
+    node.doors.iter().flat_map(|door| {
+        let certificate = door.encryption().and_then(|it| it.ending(node.clock.now_ms()));
+        let keys = door.bearer().and_then(Bearer::keys).and_then(|keys| keys.failure());
+        let found = [(&CERTIFICATE_EXPIRING, certificate), (&TOKEN_KEYS_FAILING, keys)];
+        found.into_iter().filter_map(|(kind, cause)| Some(kind.because(cause?).key(door.listener())))
+    })
+}

@@ -1,0 +1,176 @@
+//! Reads the conditions from the brokers, turns them into findings, and reports a service's conditions to a broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use conditions::{
+    Active, Conditions, Listing, MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Report, Subject, Unlisted, table,
+};
+use types::{ErrorCode, NodeId, TopicPartition};
+use vltava_client::{Admin, AdminError};
+use wire::tags::{CONDITIONS_REPORT_TAG, CONDITIONS_TAG};
+use wire::{DescribeActivityRequest, DescribeActivityResponse};
+
+use crate::finding::Finding;
+
+/// A broker that does not respond delays a description or a report for this long.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Makes a request include the conditions whose subject has the fields of `filter`.
+pub fn request(mut request: DescribeActivityRequest, filter: &Subject) -> DescribeActivityRequest {
+    request.unknown_tags.push(CONDITIONS_TAG, serde_json::to_vec(filter).unwrap_or_default().into());
+    request
+}
+
+/// The conditions in a response. `None` if the broker knows none.
+pub fn listing(response: &DescribeActivityResponse) -> Option<Listing> {
+    serde_json::from_str(wire::activity_tags::text(&response.unknown_tags, CONDITIONS_TAG)?).ok()
+}
+
+/// The conditions of several brokers: errors first, then the oldest. A service may have reported to two of them.
+pub fn union(listings: impl IntoIterator<Item = Listing>) -> Listing {
+    let (mut conditions, mut unlisted) = (Vec::new(), BTreeMap::<String, usize>::new());
+    for listing in listings {
+        conditions.extend(listing.conditions);
+        listing.unlisted.into_iter().for_each(|it| *unlisted.entry(it.name).or_default() += it.count);
+    }
+    let mut seen = BTreeSet::new();
+    conditions.retain(|it: &Active| {
+        seen.insert((it.name.clone(), it.reporter.clone(), it.owner.clone(), it.subject.clone()))
+    });
+    conditions.sort_by_key(|it| (it.severity, it.since_ms));
+    Listing { conditions, unlisted: unlisted.into_iter().map(|(name, count)| Unlisted { name, count }).collect() }
+}
+
+/// Asks all brokers. Also returns those that did not respond, with the reason.
+pub async fn read_all(admin: &Admin, filter: &Subject) -> Result<(Listing, Vec<(NodeId, AdminError)>), AdminError> {
+    let brokers = brokers(admin).await?;
+    let request = request(DescribeActivityRequest::default(), filter);
+    let (mut listings, mut failures) = (Vec::new(), Vec::new());
+    for (id, response) in admin.within(TIMEOUT).describe_activity(&brokers, &request).await {
+        match response {
+            Ok(response) => listings.extend(listing(&response)),
+            Err(error) => failures.push((id, error)),
+        }
+    }
+    Ok((union(listings), failures))
+}
+
+/// The conditions of a subject, for its description. Brokers that do not respond are left out.
+pub async fn read(admin: &Admin, filter: &Subject) -> Vec<Active> {
+    read_all(&admin.within(TIMEOUT), filter).await.map(|(listing, _)| listing.conditions).unwrap_or_default()
+}
+
+async fn brokers(admin: &Admin) -> Result<Vec<NodeId>, AdminError> {
+    Ok(admin.describe_cluster(false).await?.nodes.iter().map(|it| it.node.id).collect())
+}
+
+/// One finding for the conditions with the same name and problem. It has the cause and the remedy of the oldest.
+pub fn findings(listing: Listing) -> Vec<Finding> {
+    let mut unlisted: BTreeMap<String, usize> = listing.unlisted.into_iter().map(|it| (it.name, it.count)).collect();
+    let mut groups: BTreeMap<(String, String), Vec<Active>> = BTreeMap::new();
+    for active in listing.conditions {
+        groups.entry((active.name.clone(), active.problem.clone())).or_default().push(active);
+    }
+    let findings =
+        groups.into_iter().filter_map(|((name, _), group)| finding(group, unlisted.remove(&name).unwrap_or(0)));
+    let mut findings: Vec<Finding> = findings.collect();
+    findings.extend(unlisted.into_iter().map(|(name, count)| {
+        let kind = table::kind(&name).unwrap_or(&table::cluster::UNKNOWN);
+        Finding::new(kind.severity, kind.name, format!("brokers report {name} for {count} subjects"))
+            .cause("the ACLs hide these subjects from this principal")
+            .remedy("run `vltava cluster conditions` with a principal that may describe all topics and groups")
+    }));
+    findings
+}
+
+fn finding(conditions: Vec<Active>, unlisted: usize) -> Option<Finding> {
+    let oldest = conditions.first()?;
+    let check = table::kind(&oldest.name).unwrap_or(&table::cluster::UNKNOWN).name;
+    let mut remedy = oldest.remedy.clone();
+    if unlisted > 0 || conditions.iter().any(|it| it.remedy != oldest.remedy) {
+        let more = conditions.len() - 1 + unlisted;
+        remedy += &format!("; `vltava cluster conditions --name {}` has the commands for {more} more", oldest.name);
+    }
+    let nodes: BTreeSet<NodeId> = conditions.iter().filter_map(|it| it.subject.node.or(it.reporting_node)).collect();
+    let partition = |it: &Active| Some(TopicPartition::new(it.subject.topic.as_deref()?, it.subject.partition?));
+    let partitions: BTreeSet<TopicPartition> = conditions.iter().filter_map(partition).collect();
+    let finding =
+        Finding::new(oldest.severity, check, &oldest.problem).cause(&oldest.cause).remedy(remedy).nodes(nodes);
+    let finding = finding.clone().affecting(partitions).unwrap_or(finding);
+    Some(Finding { conditions, ..finding })
+}
+
+/// Removes what two sources report twice. A check that has the same name and nodes as a condition gets its start time.
+pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
+    let (mut checks, raised): (Vec<Finding>, Vec<Finding>) =
+        findings.into_iter().partition(|it| it.conditions.is_empty());
+    let count = checks.len();
+    let has_no_quorum = checks.iter().any(|it| it.check == table::cluster::NO_QUORUM.name);
+    for finding in raised {
+        match checks[..count].iter_mut().find(|it| it.check == finding.check && it.nodes == finding.nodes) {
+            Some(check) => check.conditions.extend(finding.conditions),
+            None if has_no_quorum && finding.check == table::nodes::CONTROLLER_FAILING.name => {}
+            None => checks.push(finding),
+        }
+    }
+    checks
+}
+
+/// Announces a service's conditions, and keeps a broker informed of them. It never returns, and sends nothing while there
+/// is nothing to report.
+pub async fn keep_reported(admin: Admin, conditions: Conditions, owner: Owner) {
+    let admin = admin.within(TIMEOUT);
+    let mut informed: Option<NodeId> = None;
+    let mut has_warned = false;
+    loop {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        let report =
+            Report { owner: owner.clone(), reporter: conditions.reporter(), conditions: conditions.list().conditions };
+        let is_empty = report.conditions.is_empty();
+        if is_empty && informed.is_none() {
+            continue;
+        }
+        match send(&admin, report, informed.take()).await {
+            Ok(broker) => informed = (!is_empty).then_some(broker),
+            // Apache Kafka keeps no conditions, and the service reports an unreachable cluster in its own log.
+            Err(error) if error.code().is_none_or(|code| code == ErrorCode::UnsupportedVersion) => {}
+            Err(_) if has_warned => {}
+            Err(error) => {
+                has_warned = true;
+                tracing::warn!(?owner, %error, "`vltava cluster health` cannot show the conditions of this service");
+            }
+        }
+    }
+}
+
+/// Returns the broker that has the report. The last one comes first, so that no other keeps an outdated report.
+async fn send(admin: &Admin, report: Report, last: Option<NodeId>) -> Result<NodeId, AdminError> {
+    let mut request = DescribeActivityRequest::default();
+    request.unknown_tags.push(CONDITIONS_REPORT_TAG, encode(report).into());
+    let mut error = AdminError::Unanswered("report_conditions");
+    if let Some(id) = last
+        && admin.describe_activity(&[id], &request).await.remove(&id).is_some_and(|it| it.is_ok())
+    {
+        return Ok(id);
+    }
+    for id in brokers(admin).await? {
+        match admin.describe_activity(&[id], &request).await.remove(&id) {
+            Some(Ok(_)) => return Ok(id),
+            Some(Err(failure)) => error = failure,
+            None => {}
+        }
+    }
+    Err(error)
+}
+
+/// Keeps the first conditions, which are the errors, if all do not fit.
+fn encode(mut report: Report) -> Vec<u8> {
+    loop {
+        let json = serde_json::to_vec(&report).unwrap_or_default();
+        if json.len() <= MAX_REPORT_BYTES || report.conditions.is_empty() {
+            return json;
+        }
+        report.conditions.truncate(report.conditions.len() / 2);
+    }
+}
