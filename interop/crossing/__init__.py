@@ -1,0 +1,1 @@
+"""One seeded test that combines the features. docs/testing.md describes it."""

@@ -1,0 +1,1 @@
+"""The applications that read the topics, one file each."""
