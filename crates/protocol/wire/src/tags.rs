@@ -13,6 +13,13 @@ pub const SHARE_LOG_EPOCH_TAG: u32 = 10_001;
 pub const SHARE_ORDER_TAG: u32 = 10_002;
 /// PartitionRecord: the leader epochs of the last two unclean elections, as two int32.
 pub const UNCLEAN_ELECTIONS_TAG: u32 = 10_003;
+/// The messages of [`SHARE_LOG_EPOCH_TAG`]: the number of records that were deleted before the group had finished
+/// them, and the times of the first and the last such deletion, as three int64.
+pub const SHARE_DELETED_RECORDS_TAG: u32 = 10_004;
+/// ReadShareGroupStateSummaryRequest: empty. A share coordinator asks the partitions' leader to load their state.
+pub const SHARE_LOAD_TAG: u32 = 10_005;
+/// ShareGroupStatePartitionMetadataValue: the names of deleted topics that the group has read, separated by commas.
+pub const SHARE_DELETED_TOPICS_TAG: u32 = 10_006;
 
 /// BrokerHeartbeatRequest: a [`LogReportData`](crate::LogReportData).
 pub const LOG_REPORT_TAG: u32 = 10_010;
@@ -64,6 +71,8 @@ pub const PRINCIPAL_TAG: u32 = 10_053;
 pub const CONDITIONS_TAG: u32 = 10_054;
 /// DescribeActivityRequest: a service's report of its conditions, as JSON.
 pub const CONDITIONS_REPORT_TAG: u32 = 10_055;
+/// DescribeActivityRequest: a query for graphs, lag or traffic, as JSON. The response: its result, as JSON.
+pub const TRAFFIC_TAG: u32 = 10_056;
 
 /// RemoteLogSegmentMetadataRecord and its update: the writer's leader epoch, as an int64.
 pub const SEGMENT_LEADER_EPOCH_TAG: u32 = 10_100;
@@ -87,6 +96,8 @@ pub const START_PRODUCERS_TAG: u32 = 10_112;
 /// FetchRequest: the bytes that the follower can download from the object store, as a uint32. A partition of
 /// FetchResponse: a referral to the objects of a diskless partition.
 pub const REFERRAL_TAG: u32 = 10_120;
+/// AllocateProducerIdsRequest: the object store that the cluster uses, as the text that the metadata log stores.
+pub const STORE_CLAIM_TAG: u32 = 10_121;
 
 /// DescribeActivity: a [`MirrorRequest`](crate::MirrorRequest) or a [`MirrorResponse`](crate::MirrorResponse).
 pub const MIRROR_REQUEST_TAG: u32 = 10_140;
@@ -95,8 +106,16 @@ pub const MIRROR_REQUEST_TAG: u32 = 10_140;
 pub const MIRROR_TASK_TAG: u32 = 10_141;
 /// AllocateProducerIdsRequest: a [`MirrorUpdate`](crate::MirrorUpdate).
 pub const MIRROR_UPDATE_TAG: u32 = 10_142;
+/// MirrorReport: empty, and present if the broker raises the mirror's conditions. A mirror in a MirrorResponse: all do.
+pub const MIRROR_CONDITIONS_TAG: u32 = 10_144;
+/// A replica in a MirrorReport, and a topic in a MirrorResponse: the number of offsets that the source deleted before
+/// they were copied, as text.
+pub const MIRROR_SKIPPED_TAG: u32 = 10_145;
 /// OffsetCommitValue: empty, and present if a client committed without a leader epoch while the topic was mirrored.
 pub const LOCAL_COMMIT_TAG: u32 = 10_143;
+
+/// ShareGroupStatePartitionMetadataValue: the start offsets that a restore or a mirror has carried here.
+pub const CARRIED_OFFSETS_TAG: u32 = 10_160;
 
 /// ApiVersionsResponse: empty, and identifies Vltava. EnvelopeResponse: the metadata offset that includes the request's
 /// effect. BrokerRegistrationRequest: the broker epoch that it replaces, and a byte that is 1 if the logs are intact.

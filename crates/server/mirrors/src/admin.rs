@@ -12,17 +12,21 @@ use wire::mirror_response::{Mirror, Partition, Topic};
 use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
 
 use super::describe::{describe, describe_topic};
-use super::settings::{is_client_key, is_state_key};
+use super::promote::Selection;
+use super::settings::{self, is_client_key, is_state_key};
 use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
-use super::view::{ACTIVE, PAUSED, STOPPED, View, entry, of_topics, removal, setting};
-use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics};
+use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
+use super::watch::DISMISSED_LAG;
+use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics, uncopied};
 
 const MAX_MIRRORS: usize = 100;
 /// Attempts of a request that meets other changes of the mirror.
 const MAX_ATTEMPTS: u32 = 8;
 const FIRST_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(175);
+/// How long `resume` waits for the source before it continues without it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The operation Read in a set of authorized operations.
 const READ_BIT: i32 = 1 << 3;
 
@@ -67,12 +71,19 @@ impl Mirrors {
                 self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
                 tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
             }
+            "dismiss" => {
+                self.dismiss(&mut view, request).await?;
+                response.mirrors.push(self.describe(name).await);
+            }
             _ if view.state() == STOPPED => {
                 return Err(invalid(format!("mirror {name} is stopped: delete it, and create a new one")));
             }
-            "alter" | "resume" => return Box::pin(self.configure(view, request)).await,
+            "alter" => return Box::pin(self.configure(view, request)).await,
+            "resume" => return Box::pin(self.resume(view, request)).await,
             "pause" => {
-                let (settings, validate_only) = (vec![setting(key::STATE, Some(PAUSED))], request.dry_run);
+                let since = (view.state() != PAUSED).then(|| setting(PAUSED_MS, Some(&self.now_ms().to_string())));
+                let settings = since.into_iter().chain([setting(key::STATE, Some(PAUSED))]).collect();
+                let validate_only = request.dry_run;
                 self.update(&mut view, MirrorUpdate { settings, validate_only, ..Default::default() }).await?;
                 response.mirrors.push(self.describe(name).await);
             }
@@ -84,6 +95,38 @@ impl Mirrors {
     async fn describe(&self, name: &str) -> Mirror {
         let view = self.view(name);
         describe(&view, &self.status(&view).await)
+    }
+
+    /// Accepts the losses that the conditions of these topics report.
+    async fn dismiss(&self, view: &mut View, request: &MirrorRequest) -> Result<()> {
+        let selection = Selection::of(request, view)?;
+        let status = self.status(view).await;
+        let mut updates = Vec::new();
+        for topic in view.topics.values().filter(|it| selection.includes(&it.image.name)) {
+            if topic.stored.state() == TopicState::Stopped {
+                let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
+                updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
+            }
+        }
+        self.update(view, MirrorUpdate { validate_only: request.dry_run, ..of_topics(updates) }).await
+    }
+
+    /// Works without the source, so that the copy continues as soon as that returns.
+    async fn resume(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let probe = async { self.source(&view.name, &view.stored)?.metadata(Some(&[])).await };
+        let error = match tasks::timeout(PROBE_TIMEOUT, probe).await {
+            Some(Ok(_)) => return self.configure(view, request).await,
+            // Every topic would fail again.
+            Some(Err(error)) if error.code == ErrorCode::InconsistentClusterId => return Err(error),
+            Some(Err(error)) => error.message,
+            None => "the source does not respond".into(),
+        };
+        let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(self.retry_failed(&view).await) };
+        update.settings.push(setting(key::STATE, Some(ACTIVE)));
+        self.update(&mut view, update).await?;
+        tracing::info!(mirror = %view.name, dry_run = request.dry_run, %error, "mirror resumed without its source");
+        let notes = vec![format!("the mirror keeps trying to reach its source: {error}").into()];
+        Ok(MirrorResponse { notes, mirrors: vec![self.describe(&view.name).await], ..MirrorResponse::default() })
     }
 
     /// Includes the topics whose failure only their leaders know so far.
@@ -98,7 +141,13 @@ impl Mirrors {
             entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
             topic.enter(state, entries)
         });
-        updates.collect()
+        // A new leader epoch makes each replica try its truncation again.
+        let rewinding = view.topics_in(TopicState::Rewinding).into_iter().map(|topic| {
+            let epochs = topic.image.partitions.values().map(|it| it.leader_epoch);
+            let highest = epochs.fold(topic.stored.first_local_epoch(), i32::max);
+            topic.update(vec![entry(key::FIRST_LOCAL_EPOCH, highest.saturating_add(1))])
+        });
+        updates.chain(rewinding).collect()
     }
 
     /// Creates, alters or resumes a mirror, after checking its settings and rights at the source. The response lists the
@@ -122,9 +171,15 @@ impl Mirrors {
         let groups = source_groups::read(&mut source, &ends, false).await;
         response.notes.extend(groups.notes);
         response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
+        response.notes.extend(settings::comment_warnings(&stored));
+        let mut unmatched = source.unmatched.clone();
+        if groups.problems.is_empty() {
+            unmatched.extend(source.settings.unmatched_groups(&groups.listed));
+        }
+        response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
         let acl_error = acls::plan(&mut source, &view).await.err().map(|it| it.message);
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
-        problems.extend(plan.problems.into_iter().map(|it| it.1).chain(groups.problems).chain(acl_error));
+        problems.extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
         let state = if request.action == "alter" { view.state() } else { ACTIVE };
@@ -208,7 +263,7 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
         if is_pinned || is_state_key(&it.name) {
             return Err(invalid(format!("`{}` of a mirror cannot be changed", it.name)));
         }
-        stored.insert(it.name.detached(), it.value.detached());
+        settings::apply(&mut stored, &it.name, &it.value);
     }
     Ok(stored)
 }

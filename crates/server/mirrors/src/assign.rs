@@ -63,9 +63,9 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                 Err(error) => {
                     let stop = match error.code {
                         ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
-                        _ => Stop::Retry(error.message),
+                        _ => Stop::from(error),
                     };
-                    led.iter().for_each(|it| it.note(&stop));
+                    led.iter().for_each(|it| it.note_error(&stop, true));
                     trouble.notify_one();
                 }
             }

@@ -11,9 +11,10 @@ use types::Str;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::source::Source;
-use super::sync::same_topics;
+use super::sync::{Rounds, same_topics};
 use super::view::{LocalTopic, View, names_of, of_topics, removal};
-use super::{Mirrors, Result, configs};
+use super::watch::{About, Problem};
+use super::{Mirrors, Result, Running, configs, unavailable};
 
 const COMPACTION_KEYS: [&str; 3] = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
 /// A higher value keeps more records, and a negative one keeps all.
@@ -46,18 +47,21 @@ pub(super) fn suspended(view: &View) -> Vec<LocalTopic> {
     view.topics.values().filter(|topic| topic.stored.is_cleanup_suspended()).cloned().collect()
 }
 
-pub(super) fn suspension_warning(view: &View) -> Option<Str> {
-    let (names, mirror) = (names_of(&suspended(view)), &view.name);
-    let (first, others) = names.split_first()?;
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    // Without the flag, the command would switch the other topics too.
-    let topics = if view.state() == super::view::STOPPED { "" } else { " --topics TOPICS" };
-    let warning = format!(
+pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {
+    let first = topics.first().map_or("", |it| it.image.name.as_str());
+    let more = if topics.len() > 1 { format!(" and {} more", topics.len() - 1) } else { String::new() };
+    format!(
         "retention and compaction of topic {first}{more} are suspended, because the source may have changed their \
-         configs before the failover: check the configs, then run `vltava mirrors failover {mirror}{topics} \
-         --accept-retention`"
-    );
-    Some(warning.into())
+         configs before the failover"
+    )
+}
+
+pub(super) fn suspension_warning(view: &View) -> Option<Str> {
+    let topics = Some(suspended(view)).filter(|it| !it.is_empty())?;
+    // Without the flag, the command would switch the other topics too.
+    let flag = if view.state() == super::view::STOPPED { "" } else { " --topics TOPICS" };
+    let command = format!("vltava mirrors failover {}{flag} --accept-retention", view.name);
+    Some(format!("{}: check the configs, then run `{command}`", suspension_cause(&topics)).into())
 }
 
 impl Mirrors {
@@ -94,25 +98,30 @@ fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Conf
     Some(TopicUpdate { entries: vec![removal(key::CLEANUP_SUSPENDED)], ..update })
 }
 
-pub(super) async fn run(mirrors: Arc<Mirrors>, name: Str, mut source: Source) {
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    let mut rounds = Rounds::new(source.settings.sync_interval);
+    let mut has_problem = false;
     loop {
-        tasks::sleep(source.settings.sync_interval).await;
-        if !source.settings.follows_log_start {
-            expire(&mirrors, &name);
-        }
-        // The coordinator reports a source that does not respond.
-        let _ = release(&mirrors, &name, &mut source).await;
+        rounds.wait(&mirrors, has_problem).await;
+        let expired = if source.settings.follows_log_start { Ok(()) } else { expire(&mirrors, &running.name) };
+        let released = release(&mirrors, &running.name, &mut source).await;
+        has_problem = expired.is_err() || released.is_err();
+        running.set_local_problem("retention", expired.err().map(|error| Problem::new(About::Other, error)));
+        running.set_local_problem("compaction", released.err().map(|error| Problem::new(About::Source, error)));
     }
 }
 
-fn expire(mirrors: &Mirrors, name: &str) {
+/// One partition's error does not stop the others.
+fn expire(mirrors: &Mirrors, name: &str) -> Result<()> {
     let topics = mirrors.view(name).topics.into_values();
     let topics = topics.filter_map(|it| mirrors.parts.logs.partitions.topic_by_id(it.image.id));
+    let mut result = Ok(());
     for partition in topics.flat_map(|it| it.partitions()) {
         if let Err(error) = super::writes::expire(&partition, mirrors.parts.logs.clock.now_ms()) {
-            tracing::warn!(%partition, %error, "cannot apply the retention of a mirrored topic");
+            result = Err(unavailable(format!("cannot apply the retention of {partition}: {error}")));
         }
     }
+    result
 }
 
 /// Releases this broker's copied records for compaction, when the source has shown the same configs after them.

@@ -212,9 +212,10 @@ impl<'a> Logs<'a> {
         let elapsed = tasks::now() - started;
         self.copy.progress.lock().gaps.error = match &result {
             Err(Stop::Retry(error)) if elapsed > REQUEST_TIMEOUT => Some(error.clone()),
+            Err(Stop::Blocked(error)) => Some(error.clone()),
             _ => None,
         };
-        if !matches!(result, Err(Stop::Retry(_))) || elapsed > STEP_TIMEOUT {
+        if !matches!(result, Err(Stop::Retry(_) | Stop::Blocked(_))) || elapsed > STEP_TIMEOUT {
             return result.map(Some);
         }
         tasks::sleep(elapsed.clamp(POLL_INTERVAL, MAX_BACKOFF)).await;

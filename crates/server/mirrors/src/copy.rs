@@ -19,7 +19,7 @@ use wire::{Records, fetch_response, metadata_response};
 use super::gaps::{self, Gaps};
 use super::settings::MirrorSettings;
 use super::writes::{self, SourceBatches};
-use super::{Key, SharedProgress, source, tombstones};
+use super::{Key, SharedProgress, source, tombstones, watch};
 
 /// An idle partition is confirmed about once a second. Within this time it has no lag.
 const FRESH_MS: i64 = 3_000;
@@ -28,14 +28,17 @@ const REMEDY: &str = "keep the copy with `vltava mirrors failover --topics`, or 
 /// Why a partition makes no progress.
 #[derive(Debug)]
 pub(super) enum Stop {
+    /// The cause may pass.
     Retry(Str),
+    /// The cause lasts until an operator acts, usually at the source. The next attempts find that out.
+    Blocked(Str),
     /// The topic fails.
     Fail(Str),
 }
 
 impl From<Refusal> for Stop {
     fn from(error: Refusal) -> Stop {
-        Stop::Retry(error.message)
+        if watch::is_lasting(&error) { Stop::Blocked(error.message) } else { Stop::Retry(error.message) }
     }
 }
 
@@ -87,6 +90,10 @@ pub(super) struct Progress {
     /// See [`key::STARTED`].
     has_started: bool,
     pub(super) error: Str,
+    /// The error is [`Stop::Blocked`].
+    pub(super) is_lasting: bool,
+    /// The error is that no broker of the source responds.
+    pub(super) is_source_down: bool,
     pub(super) has_failed: bool,
     /// See [`key::DIVERGED_AT`].
     pub(super) diverged_at: Offset,
@@ -107,6 +114,8 @@ impl Progress {
             first_copy: gaps::is_marked(stored, partition).then(|| (0, stored.number(key::COMPLETE_MS))),
             has_started: i64::from(partition) < stored.number(key::STARTED),
             error: Str::EMPTY,
+            is_lasting: false,
+            is_source_down: false,
             has_failed: false,
             diverged_at: NO_OFFSET,
             resumed: stored.number(key::RESUMED),
@@ -212,9 +221,17 @@ impl Assigned {
     }
 
     pub(super) fn note(&self, stop: &Stop) {
-        let (mut progress, Stop::Retry(error) | Stop::Fail(error)) = (self.progress.lock(), stop);
+        self.note_error(stop, false);
+    }
+
+    pub(super) fn note_error(&self, stop: &Stop, is_source_down: bool) {
+        let (Stop::Retry(error) | Stop::Blocked(error) | Stop::Fail(error)) = stop;
+        let mut progress = self.progress.lock();
         if !progress.has_failed {
-            (progress.error, progress.has_failed) = (error.clone(), matches!(stop, Stop::Fail(_)));
+            progress.error = error.clone();
+            progress.is_lasting = matches!(stop, Stop::Blocked(_));
+            progress.is_source_down = is_source_down;
+            progress.has_failed = matches!(stop, Stop::Fail(_));
         }
     }
 }

@@ -3,6 +3,7 @@
 use metadata::image::mirror::{TopicState, key};
 use types::{NO_OFFSET, Offset, Str};
 use wire::mirror_response::{Mirror, Partition, Setting, Topic};
+use wire::tags::MIRROR_CONDITIONS_TAG;
 
 use super::gather::Gathered;
 use super::view::{LocalTopic, PAUSED, View};
@@ -12,7 +13,7 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     let shown = settings::without_state(&view.stored).into_iter();
     let (sync_age_ms, group_count) = status.synced.unwrap_or((-1, 0));
     let problems = status.errors.iter().map(|it| &it.message).chain(&status.problems);
-    Mirror {
+    let mut mirror = Mirror {
         name: view.name.clone(),
         state: view.state().into(),
         source_cluster_id: view.stored.get(key::SOURCE_CLUSTER).cloned().unwrap_or_default(),
@@ -24,7 +25,11 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
         group_count,
         topics: view.topics.values().map(|topic| describe_topic(topic, view.state(), status)).collect(),
         ..Mirror::default()
+    };
+    if !status.lacks_conditions {
+        mirror.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
     }
+    mirror
 }
 
 /// See [`key::DIVERGED_AT`]. It is empty if no partition has diverged.

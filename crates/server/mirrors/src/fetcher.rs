@@ -291,7 +291,7 @@ impl Fetcher {
         cursor.assigned.note(&stop);
         cursor.reset();
         match stop {
-            Stop::Retry(_) => drop(self.session.delay(&index, cursor.position(), MAX_BACKOFF, now)),
+            Stop::Retry(_) | Stop::Blocked(_) => drop(self.session.delay(&index, cursor.position(), MAX_BACKOFF, now)),
             Stop::Fail(_) => self.session.remove(&index),
         }
         self.trouble.notify_one();

@@ -68,8 +68,12 @@ pub(super) fn problem(running: &Running) -> Option<Str> {
         let progress = progress.lock();
         let error = progress.gaps.error.as_ref().filter(|_| progress.error.is_empty())?;
         let remedy = "the mirror keeps trying, and compaction.gaps.allowed=true skips the check";
-        Some(format!("cannot check {topic}-{number} for missed tombstones: {error}; {remedy}").into())
+        Some(format!("{}; {remedy}", cause(topic, *number, error)).into())
     })
+}
+
+pub(super) fn cause(topic: &str, partition: i32, error: &str) -> String {
+    format!("cannot check {topic}-{partition} for missed tombstones: {error}")
 }
 
 /// The blocker of a promotion, and the warning of a failover.
@@ -123,8 +127,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             }
             match compare::run(&mirrors, &running, &mut source, &it).await {
                 Ok(end) => it.progress.lock().gaps.compared = Some((it.epoch, end)),
-                Err(Stop::Retry(error)) => {
-                    tracing::warn!(partition = %it.partition, %error, "cannot check a mirror for missed tombstones");
+                Err(Stop::Retry(error) | Stop::Blocked(error)) => {
                     (has_error, it.progress.lock().gaps.error) = (true, Some(error));
                 }
                 Err(stop) => it.note(&stop),

@@ -9,7 +9,8 @@ use tasks::BoxFuture;
 use types::{ErrorCode, NodeId, Offset, Str};
 use wire::mirror_report::Replica;
 use wire::mirrors::Tagged;
-use wire::{DescribeActivityRequest, MirrorReport, MirrorTask};
+use wire::tags::MIRROR_CONDITIONS_TAG;
+use wire::{DescribeActivityRequest, MirrorReport, MirrorTask, activity_tags};
 
 use super::local::{NOT_REWOUND, STATUS};
 use super::view::View;
@@ -32,6 +33,8 @@ pub(super) struct Gathered {
     /// The time since the group offsets were copied, and the number of groups.
     pub(super) synced: Option<(i64, i32)>,
     pub(super) errors: Vec<Refusal>,
+    /// A broker runs an earlier version, which raises no conditions.
+    pub(super) lacks_conditions: bool,
 }
 
 impl Gathered {
@@ -41,6 +44,7 @@ impl Gathered {
     }
 
     pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
+        self.lacks_conditions |= activity_tags::text(&report.unknown_tags, MIRROR_CONDITIONS_TAG).is_none();
         let polled = report.source_ends.iter().map(|it| (&it.topic, it.partition, it.offset));
         let fetched = report.replicas.iter().map(|it| (&it.topic, it.partition, it.source_end_offset));
         for (topic, number, offset) in polled.chain(fetched).filter(|it| it.2 >= 0) {

@@ -4,7 +4,7 @@
 //!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ writes
 //!                    gaps ─▶ compare ─▶ committed
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
-//!  any broker:       admin ─▶ describe, promote, failback
+//!  any broker:       admin ─▶ describe, promote, failback        watch ─▶ conditions
 //! ```
 //!
 //! The state is in the metadata log (`metadata::image::mirror`). Every change names the version of the mirror on which
@@ -26,19 +26,26 @@ mod failback;
 mod fetcher;
 mod gaps;
 mod gather;
+mod group_state;
+mod lineage;
 mod local;
 mod local_groups;
+mod not_carried;
 mod offsets;
+mod patterns;
 mod promote;
 mod rewind;
 mod settings;
+mod share_groups;
 mod source;
 mod source_groups;
 mod switch;
 mod sync;
 mod tombstones;
 mod topics;
+mod uncopied;
 mod view;
+mod watch;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -47,6 +54,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
+use conditions::Raiser;
 use metadata::image::Configs;
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use parking_lot::Mutex;
@@ -68,6 +76,7 @@ pub use rewind::rewind;
 use settings::MirrorSettings;
 use source::Source;
 use view::View;
+use watch::{About, Problem};
 
 /// Requests in flight to one broker of this cluster.
 const MAX_IN_FLIGHT: usize = 8;
@@ -99,6 +108,8 @@ pub struct MirrorParts {
     pub groups: Arc<dyn LocalGroups>,
     /// How `__consumer_offsets` is created.
     pub offsets_topic: wire::create_topics_request::Topic,
+    /// How `__share_group_state` is created.
+    pub share_state_topic: wire::create_topics_request::Topic,
     pub background: Group,
 }
 
@@ -118,8 +129,20 @@ struct Running {
     /// Of the partitions that this broker leads, with the id of their topic.
     progress: Mutex<BTreeMap<Key, (Uuid, SharedProgress)>>,
     sync: Mutex<sync::Status>,
+    /// The problems of the tasks that every broker runs, by task.
+    local_problems: Mutex<BTreeMap<&'static str, Problem>>,
+    /// The lock orders the calls of [`Mirrors::review`].
+    raiser: Mutex<Option<Raiser>>,
     pace: Pace,
     bytes: AtomicU64,
+}
+
+impl Running {
+    fn set_local_problem(&self, task: &'static str, problem: Option<Problem>) {
+        let mut problems = self.local_problems.lock();
+        problems.remove(task);
+        problems.extend(problem.map(|it| (task, it)));
+    }
 }
 
 type SharedProgress = Arc<Mutex<Progress>>;
@@ -156,9 +179,13 @@ impl Mirrors {
     fn start(self: &Arc<Self>, name: &Str, stored: &Configs) -> DropGuard {
         let new = || Arc::new(Running { name: name.clone(), ..Running::default() });
         let running = self.running.lock().entry(name.clone()).or_insert_with(new).clone();
+        running.raiser.lock().get_or_insert_with(|| self.parts.logs.conditions.raiser());
+        running.local_problems.lock().clear();
         let stop = CancellationToken::new();
+        self.spawn(&stop, Box::pin(watch::run(self.clone(), running.clone())));
         // A failover needs neither the source nor valid settings.
         self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));
+        self.spawn(&stop, Box::pin(not_carried::watch(self.clone(), name.clone())));
         self.spawn(&stop, Box::pin(self.clone().start_copying(running, stored.clone(), stop.clone())));
         stop.drop_guard()
     }
@@ -170,13 +197,15 @@ impl Mirrors {
             match self.source(&running.name, &stored) {
                 Ok(source) => break source,
                 Err(error) => {
-                    running.set_problems(vec![format!("broker {}: {}", self.parts.logs.node, error.message).into()])
+                    let error = invalid(format!("broker {}: {}", self.parts.logs.node, error.message));
+                    running.set_local_problem("settings", Some(Problem::new(About::Source, error)));
                 }
             }
             tasks::sleep(backoff.next_delay(self.parts.random.next_u64())).await;
         };
+        running.set_local_problem("settings", None);
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
-        self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.name.clone(), source.fork())));
+        self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(gaps::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(sync::run(self.clone(), running, source)));
     }

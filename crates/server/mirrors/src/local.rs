@@ -11,9 +11,12 @@ use observe::Page;
 use replicas::partition::{AppendError, Mirrored, Partition, Unacknowledged};
 use types::{ErrorCode, NO_OFFSET, Offset, Str};
 use wire::mirror_report::Replica;
+use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{MirrorReport, MirrorTask};
 
-use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable};
+use super::share_groups::{CARRY, CARRY_FINAL};
+use super::view::STOPPED;
+use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable, uncopied};
 
 /// Report the replicas of the topics. `committed_end` is the offset at which a failed one has diverged.
 pub(super) const STATUS: &str = "status";
@@ -59,9 +62,14 @@ impl Mirrors {
                 report.replicas = partitions.iter().map(|it| self.replica(&running, it)).collect();
                 running.sync.lock().add_to(&mut report);
                 report.problems.extend(gaps::problem(&running));
+                report.problems.extend(running.local_problems.lock().values().map(|it| it.text.clone()));
+                // Every command ends with this task, so its effect on the conditions is visible when it returns.
+                self.review(&running);
+                report.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
             }
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
+            CARRY | CARRY_FINAL => report = Box::pin(self.carry_share_offsets(task)).await?,
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
@@ -174,7 +182,9 @@ impl Mirrors {
         for running in all {
             let (view, mirror) = (self.view(&running.name), ("mirror", running.name.as_str()));
             page.counter("vltava_mirror_bytes_total", &[mirror], running.bytes.load(Ordering::Relaxed));
-            page.gauge("vltava_mirror_failed_topics", &[mirror], view.topics_in(TopicState::Failed).len() as f64);
+            let uncopied = if view.state() == STOPPED { 0 } else { uncopied::count(&view) };
+            let failed = view.topics_in(TopicState::Failed).len() + uncopied;
+            page.gauge("vltava_mirror_failed_topics", &[mirror], failed as f64);
             if let Some(age) = running.sync.lock().age() {
                 page.gauge("vltava_mirror_sync_age_seconds", &[mirror], age.as_secs_f64());
             }

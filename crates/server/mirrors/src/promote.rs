@@ -12,20 +12,40 @@ use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
 use super::describe::{describe, describe_topic, divergence};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
-use super::settings::Patterns;
+use super::patterns::Patterns;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, cleanup, gaps, invalid, source_groups, topics};
+use super::{Key, Mirrors, Result, cleanup, gaps, invalid, source_groups, topics, uncopied};
 
 /// How long one request waits for the topics to become writable.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// The topics of a request.
-struct Selection(Option<Patterns>);
+pub(super) struct Selection(Option<Patterns>);
 
 impl Selection {
-    fn includes(&self, topic: &str) -> bool {
+    pub(super) fn of(request: &MirrorRequest, view: &View) -> Result<Selection> {
+        if request.topics.is_empty() {
+            return Ok(Selection(None));
+        }
+        let patterns = Patterns::parse("--topics", &request.topics)?;
+        if !view.topics.keys().any(|name| patterns.matches(name)) {
+            return Err(invalid(format!("no topic of mirror {} matches `{}`", view.name, request.topics)));
+        }
+        Ok(Selection(Some(patterns)))
+    }
+
+    /// What the operator may expect the switch to include, although it does not.
+    fn omissions(&self, view: &View) -> Vec<Str> {
+        let mut notes = uncopied::topic_warnings(view, |name| self.includes(name));
+        notes.extend(uncopied::pattern_warnings(view));
+        let unmatched = self.0.iter().flat_map(|patterns| patterns.unmatched(view.topics.keys()));
+        notes.extend(unmatched.map(|it| format!("the pattern `{it}` in --topics matches no mirrored topic").into()));
+        notes
+    }
+
+    pub(super) fn includes(&self, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|patterns| patterns.matches(topic))
     }
 
@@ -43,12 +63,7 @@ impl Mirrors {
         request: &MirrorRequest,
         is_planned: bool,
     ) -> Result<MirrorResponse> {
-        let selection = Selection(
-            Some(&request.topics).filter(|it| !it.is_empty()).map(|it| Patterns::parse("--topics", it)).transpose()?,
-        );
-        if selection.0.is_some() && !view.topics.keys().any(|name| selection.includes(name)) {
-            return Err(invalid(format!("no topic of mirror {} matches `{}`", view.name, request.topics)));
-        }
+        let selection = Selection::of(request, &view)?;
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
         let (mut response, stops_mirror) =
             (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
@@ -79,7 +94,9 @@ impl Mirrors {
             if !is_planned {
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
             }
+            response.notes.extend(super::not_carried::notes(&view, &selection.pending(&view), is_planned));
             if request.dry_run || !response.blockers.is_empty() {
+                response.notes.extend(selection.omissions(&view));
                 return Ok(respond(response, &view, &status, &selection));
             }
             let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
@@ -102,6 +119,7 @@ impl Mirrors {
         }
         // A broker reports only when it has the same metadata, and so accepts writes.
         let view = self.view(&view.name);
+        response.notes.extend(selection.omissions(&view));
         response.notes.extend(cleanup::suspension_warning(&view));
         let mut status = self.status(&view).await;
         response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
@@ -149,6 +167,7 @@ impl Mirrors {
             entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
             entries.extend(topic.replace_offsets(key::GROUPS, &[]));
             entries.extend((!is_planned).then(|| entry(key::CLEANUP_SUSPENDED, true)));
+            entries.extend((!is_planned).then(|| entry(metadata::state::lineage::FAILED_OVER_MS, self.now_ms())));
             entries.extend([
                 entry(key::LAG_MS, described.lag_ms),
                 entry(key::COMPLETE_MS, self.now_ms()),
@@ -172,8 +191,12 @@ impl Mirrors {
             return Err(invalid(format!("the mirror is paused: run `vltava mirrors resume {}` first", view.name)));
         }
         let (mut topics, blockers) = (topics::list(source, view).await?, &mut response.blockers);
+        let listed = topics.clone();
         topics.retain(|name, _| selection.includes(name));
-        blockers.extend(self.follow_source(source, view, &topics, true).await?.into_iter().map(|it| it.1));
+        let problems = self.follow_source(source, view, &topics, true).await?;
+        self.store_uncopied(view, &listed, &problems).await?;
+        self.store_unmatched(view, "topics.include", &source.unmatched).await?;
+        blockers.extend(problems.into_iter().map(|it| it.text));
         let (pending, mut topics) = (selection.pending(view), same_topics(view, &topics));
         topics.retain(|name, _| view.image.read_only_topic(name).is_some());
         let (ends, mut status) = (source.end_offsets(&topics).await, self.status(view).await);
@@ -243,8 +266,8 @@ impl Mirrors {
         response: &mut MirrorResponse,
     ) -> Result<Vec<wire::mirror_task::Group>> {
         let found = source_groups::read(source, ends, true).await;
-        response.notes.extend(found.notes);
-        response.blockers.extend(found.problems);
+        response.notes.extend(found.notes.iter().cloned());
+        response.blockers.extend(found.problems.iter().cloned());
         for id in found.groups.iter().filter(|it| it.is_active).map(|it| &it.group_id) {
             response
                 .blockers
@@ -267,6 +290,7 @@ impl Mirrors {
             response.notes.extend(compared.notes);
             response.blockers.extend(compared.problems);
         }
+        Box::pin(self.finish_group_state(source, view, &found, response)).await?;
         Ok(found.groups)
     }
 

@@ -32,7 +32,7 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     }
     let _gate = partition.lock_write_gate();
     let is_done = save_and_truncate(partition, directory, common_end, target).unwrap_or_else(|error| {
-        tracing::error!(%partition, %error, "cannot truncate for a failback; restart the broker to try again");
+        tracing::error!(%partition, %error, "cannot truncate for a failback; `vltava mirrors resume` tries again");
         false
     });
     debug_assert!(!is_done || partition.log_end() <= common_end.max(partition.log_start()));
@@ -73,8 +73,8 @@ fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offse
         let (copy, omitted_bytes) = directory.keep_copy(partition.log(), from, Truncation::Committed)?;
         if omitted_bytes > 0 {
             tracing::error!(%partition, copy = %copy.display(), omitted_bytes,
-                "cannot save the records that a failback would truncate: delete the incomplete copy, free disk \
-                 space or raise vltava.log.truncated.max.bytes, and restart the broker");
+                "cannot save the records that a failback would truncate: delete the incomplete copy, then free disk \
+                 space and run `vltava mirrors resume`, or raise vltava.log.truncated.max.bytes and restart the broker");
             return Ok(false);
         }
         tracing::warn!(%partition, from, log_end, copy = %copy.display(),

@@ -1,21 +1,22 @@
 //! The settings of a mirror: a client's keys for the source, and the keys that select what is copied.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use config::secrets::{MASK, Masker};
 use metadata::image::Configs;
 use metadata::image::mirror::key;
-use regex::{RegexSet, RegexSetBuilder};
 use security::jaas::LoginModule;
 use types::Str;
 use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 
+use super::patterns::Patterns;
 use super::{Result, invalid};
 
 pub(super) const ALLOWED_LOCATIONS: &str = "vltava.mirror.allowed.locations";
-/// The compiled size of the patterns of one key.
-const MAX_PATTERN_BYTES: usize = 4 << 20;
+/// The start of the keys in which the coordinator stores what it has found. They are no settings.
+pub(super) const STATE_PREFIX: &str = "state.";
 
 /// The mirror's own keys with their defaults. All others are the client's.
 const KEYS: &[(&str, &str)] = &[
@@ -36,29 +37,6 @@ const KEYS: &[(&str, &str)] = &[
 
 /// The client's keys whose values are shown.
 const PUBLIC: &[&str] = &["bootstrap.servers", "client.id", "security.protocol", "sasl.mechanism"];
-
-/// Regular expressions for whole names.
-#[derive(Clone)]
-pub(super) struct Patterns(RegexSet);
-
-impl Patterns {
-    /// Commas separate the patterns, except inside braces and brackets.
-    pub(super) fn parse(key: &str, list: &str) -> Result<Patterns> {
-        let mut depth = 0;
-        let patterns = list.split(|character| {
-            depth += i32::from(matches!(character, '{' | '[')) - i32::from(matches!(character, '}' | ']'));
-            character == ',' && depth <= 0
-        });
-        let anchored = patterns.map(str::trim).filter(|it| !it.is_empty()).map(|it| format!("^(?s:{it})$"));
-        let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
-        set.map(Patterns)
-            .map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
-    }
-
-    pub(super) fn matches(&self, name: &str) -> bool {
-        self.0.is_match(name)
-    }
-}
 
 #[derive(Clone)]
 pub(super) struct MirrorSettings {
@@ -121,6 +99,21 @@ impl MirrorSettings {
         (included.matches(name) || self.schemas_topic == name) && !excluded.matches(name) && !name.starts_with("__")
     }
 
+    /// The patterns for topics that match none of the source's names, with their keys.
+    pub(super) fn unmatched_topics(&self, names: &[&Str]) -> Vec<(&'static str, Str)> {
+        let keys = ["topics.include", "topics.exclude"].into_iter().zip(&self.topics);
+        keys.flat_map(|(key, patterns)| patterns.unmatched(names.iter().copied()).map(move |it| (key, it))).collect()
+    }
+
+    /// The same for the groups that the mirror selects.
+    pub(super) fn unmatched_groups(&self, ids: &BTreeSet<Str>) -> Vec<(&'static str, Str)> {
+        self.groups[0].unmatched(ids.iter()).map(|it| ("groups.include", it)).collect()
+    }
+
+    pub(super) fn copies_groups(&self) -> bool {
+        !self.groups[1].has_wildcard()
+    }
+
     pub(super) fn selects_group(&self, id: &str) -> bool {
         self.groups[0].matches(id) && !self.groups[1].matches(id)
     }
@@ -161,11 +154,35 @@ fn check_locations(client: &ClientConfig, stored: &Configs, allowed: &[String]) 
 }
 
 pub(super) fn is_state_key(name: &str) -> bool {
-    name == key::STATE || name == key::VERSION
+    name == key::STATE || name == key::VERSION || name.starts_with(STATE_PREFIX)
 }
 
 pub(super) fn is_client_key(name: &str) -> bool {
-    !is_state_key(name) && KEYS.iter().all(|(key, _)| *key != name)
+    !is_state_key(name) && KEYS.iter().all(|(key, _)| *key != name) && list_change(name).is_none()
+}
+
+/// `topics.exclude+` adds patterns to a list, and `topics.exclude-` removes them. Returns the key and whether it adds.
+fn list_change(name: &str) -> Option<(&'static (&'static str, &'static str), bool)> {
+    let key = name.strip_suffix(['+', '-']).filter(|key| key.ends_with(".include") || key.ends_with(".exclude"))?;
+    Some((KEYS.iter().find(|it| it.0 == key)?, name.ends_with('+')))
+}
+
+/// Applies one setting of a request.
+pub(super) fn apply(stored: &mut Configs, name: &Str, value: &Str) {
+    let Some(((key, default), adds)) = list_change(name) else {
+        stored.insert(name.detached(), value.detached());
+        return;
+    };
+    let list = super::patterns::changed(stored.get(*key).map_or(*default, Str::as_str), value, adds);
+    stored.insert((*key).into(), list.into());
+}
+
+/// Warnings about values that end in what looks like a comment.
+pub(super) fn comment_warnings(stored: &Configs) -> impl Iterator<Item = Str> {
+    let own = stored.iter().filter(|(name, _)| KEYS.iter().any(|it| it.0 == name.as_str()));
+    own.filter(|(_, value)| value.contains(" #") || value.contains("\t#")).map(|(name, _)| {
+        format!("{name}: the text after # is part of the value; a comment needs a line of its own").into()
+    })
 }
 
 pub(super) fn without_state(stored: &Configs) -> Configs {

@@ -16,6 +16,8 @@ use super::{Key, Result, unavailable};
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
+/// In the message of every missing permission.
+pub(super) const GRANT: &str = "grant the mirror's principal";
 
 /// The source's topics by name, including those with an error.
 pub(super) type SourceTopics = BTreeMap<Str, Topic>;
@@ -31,6 +33,8 @@ pub(super) struct Source {
     turn: usize,
     /// The broker that sent the last metadata.
     pub(super) any: Address,
+    /// The patterns that matched none of its topics when they were last listed, with their keys.
+    pub(super) unmatched: Vec<(&'static str, Str)>,
 }
 
 pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
@@ -51,7 +55,7 @@ pub(super) fn check(code: i16, right: &str) -> Result<()> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
         code @ (TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
-            Err(super::invalid(format!("the source returned {code}: grant the mirror's principal {right}")))
+            Err(super::invalid(format!("the source returned {code}: {GRANT} {right}")))
         }
         code => Err(unavailable(format!("the source returned {code}"))),
     }
@@ -69,7 +73,16 @@ impl Source {
 
     fn over(peers: Peers, settings: Arc<MirrorSettings>) -> Source {
         let (cluster_id, any) = (settings.source_cluster.clone(), Address { host: Str::EMPTY, port: 0 });
-        Source { settings, cluster_id, brokers: BTreeMap::new(), peers, idle: BTreeMap::new(), turn: 0, any }
+        Source {
+            settings,
+            cluster_id,
+            brokers: BTreeMap::new(),
+            peers,
+            idle: BTreeMap::new(),
+            turn: 0,
+            any,
+            unmatched: Vec::new(),
+        }
     }
 
     /// The same source for another task.

@@ -15,12 +15,14 @@ const GROUPS_AT_ONCE: usize = 50;
 /// The last version for one group. It is the first that can wait for transactions.
 const OFFSET_FETCH_VERSION: i16 = 7;
 const FIND_COORDINATOR_VERSION: i16 = 2;
-const GROUP_RIGHT: &str = "Describe on the group, or add the group to groups.exclude";
+pub(super) const GROUP_RIGHT: &str = "Describe on the group, or add the group to groups.exclude";
 
 /// The groups of the source.
 #[derive(Default)]
 pub(super) struct SourceGroups {
     pub(super) groups: Vec<Group>,
+    /// The share groups, with their start offsets.
+    pub(super) shares: Vec<Group>,
     /// All selected groups, also those without offsets.
     pub(super) listed: BTreeSet<Str>,
     /// What is not copied.
@@ -33,6 +35,9 @@ pub(super) struct SourceGroups {
 /// that an open transaction may still change is a problem.
 pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {
     let mut found = SourceGroups::default();
+    if !source.settings.copies_groups() {
+        return found;
+    }
     for address in source.brokers.clone().into_values() {
         if let Err(error) = read_broker(source, &address, ends, is_final, &mut found).await {
             found.problems.push(format!("cannot read the group offsets: {}", error.message).into());
@@ -90,14 +95,10 @@ async fn read_broker(
     listed.groups.retain(|it| source.settings.selects_group(&it.group_id));
     listed.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     found.listed.extend(listed.groups.iter().map(|it| it.group_id.clone()));
-    for id in listed.groups.extract_if(.., |it| it.protocol_type == "share").map(|it| it.group_id) {
-        found.notes.push(
-            format!(
-                "the state of share group {id} is not copied: set its start offsets with `vltava groups reset-offsets`"
-            )
-            .into(),
-        );
-    }
+    let shares = listed.groups.extract_if(.., |it| it.protocol_type == "share");
+    let shares = shares
+        .map(|it| Group { is_active: is_active(&it.group_state), group_id: it.group_id, ..Group::default() })
+        .collect();
     let mut connection = source.connect(address).await?;
     for groups in listed.groups.chunks(GROUPS_AT_ONCE) {
         let ids: Vec<Str> = groups.iter().map(|it| it.group_id.clone()).collect();
@@ -105,7 +106,7 @@ async fn read_broker(
         let responses =
             responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
         for (group, response) in groups.iter().zip(responses) {
-            let is_active = !["Empty", "Dead", ""].contains(&group.group_state.as_str());
+            let is_active = is_active(&group.group_state);
             match commits_of(response, ends) {
                 Ok(commits) if commits.is_empty() => {}
                 Ok(commits) => found.groups.push(Group {
@@ -119,7 +120,11 @@ async fn read_broker(
         }
     }
     source.release(address, connection);
-    Ok(())
+    Box::pin(super::share_groups::read(source, address, shares, ends, found)).await
+}
+
+fn is_active(state: &str) -> bool {
+    !["Empty", "Dead", ""].contains(&state)
 }
 
 async fn fetch(

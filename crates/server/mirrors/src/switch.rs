@@ -28,8 +28,8 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         let (changed, mut waiting) = (mirrors.next_image(), Vec::new());
         if mirrors.is_coordinator(&mirrors.image()) {
             for state in [TopicState::Stopping, TopicState::Rewinding] {
-                waiting
-                    .extend(advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]));
+                let reasons = advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]);
+                waiting.extend((!reasons.is_empty()).then_some((state, reasons)));
             }
         }
         let is_done = waiting.is_empty();
@@ -53,7 +53,7 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     let reports = mirrors.gather(&view, &task(&view, if is_stop { SEAL } else { STATUS }, names_of(&topics))).await;
     let (mut updates, mut ranges, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
     for topic in &topics {
-        match if is_stop { sealed(topic, &reports) } else { rewound(topic, &reports) } {
+        match if is_stop { sealed(topic, &reports) } else { rewound(topic, &reports, mirrors.now_ms()) } {
             Ok((update, valid)) => {
                 updates.push(update);
                 ranges.extend(valid);
@@ -96,7 +96,7 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
     Ok((topic.enter(TopicState::Stopped, entries), ranges))
 }
 
-fn rewound(topic: &LocalTopic, reports: &Gathered) -> Step {
+fn rewound(topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
     let (ends, removes, mut ranges) =
         (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
@@ -108,7 +108,7 @@ fn rewound(topic: &LocalTopic, reports: &Gathered) -> Step {
                 Some(_) if removes == "nothing" && *node == registration.leader => {
                     let reason = "a producer wrote to the topic while it was added to the mirror: keep the records with \
                                   `vltava mirrors failover --topics`, or delete the topic here to copy it again";
-                    return Ok((topic.fail(reason), Vec::new()));
+                    return Ok((topic.fail(reason, now_ms), Vec::new()));
                 }
                 Some(_) => return Err(format!("broker {node} has not saved and truncated {name}: see its log")),
             }

@@ -1,30 +1,33 @@
 //! The coordinator's periodic work: topics, configs, ACLs and group offsets follow the source, and the failures that
 //! leaders have found are stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::mirror::{TopicState, key};
 use tokio::time::Instant;
-use types::{ErrorCode, Offset, Str};
+use types::{Backoff, ErrorCode, Offset, Str};
 use wire::MirrorReport;
 use wire::mirror_report::SourceEnd;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::copy::check_identity;
 use super::describe::divergence;
-use super::gather::Gathered;
-use super::local::{CLAMP, COMMIT};
-use super::source::{Source, SourceTopics};
-use super::view::{ACTIVE, LocalTopic, View, entry, of_topics, offset_entries};
-use super::{Key, Mirrors, Result, Running, acls, source_groups, tombstones, topics};
+use super::gather::{Gathered, task};
+use super::local::{CLAMP, COMMIT, STATUS};
+use super::source::{self, Source, SourceTopics};
+use super::view::{ACTIVE, LocalTopic, STOPPED, View, entry, of_topics, offset_entries};
+use super::watch::{About, Problem};
+use super::{Key, Mirrors, Result, Running, acls, source_groups, tombstones, topics, uncopied};
 
 /// ACLs are compared in one of this many rounds.
 const ROUNDS_PER_FULL: u64 = 6;
 /// How long a request that does not need the source waits for it.
 pub(super) const LAST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The problems in a report. The conditions have all.
 const MAX_PROBLEMS: usize = 20;
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 
 /// What a round copies.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,12 +43,14 @@ enum Scope {
 /// The result of the coordinator's last round.
 #[derive(Default)]
 pub(super) struct Status {
-    problems: Vec<Str>,
+    pub(super) problems: Vec<Problem>,
+    /// Since when a round waits for the source's first response.
+    pub(super) asked_at: Option<Instant>,
     /// What a switch or a rewind is waiting for.
-    pub(super) waiting: Vec<Str>,
+    pub(super) waiting: Vec<(TopicState, Vec<Str>)>,
     /// When all group offsets were last copied, and the number of groups.
     synced: Option<(Instant, usize)>,
-    source_ends: BTreeMap<Key, Offset>,
+    pub(super) source_ends: BTreeMap<Key, Offset>,
     /// The group offsets of some partitions were not copied.
     omits_partitions: bool,
 }
@@ -56,7 +61,8 @@ impl Status {
     }
 
     pub(super) fn add_to(&self, report: &mut MirrorReport) {
-        report.problems = self.waiting.iter().chain(&self.problems).take(MAX_PROBLEMS).cloned().collect();
+        let problems = self.waiting.iter().flat_map(|it| &it.1).chain(self.problems.iter().map(|it| &it.text));
+        report.problems = problems.take(MAX_PROBLEMS).cloned().collect();
         report.sync_age_ms = self.age().map_or(-1, |age| age.as_millis() as i64);
         report.group_count = self.synced.map_or(0, |it| it.1 as i32);
         let end = |(key, offset): (&Key, &Offset)| SourceEnd {
@@ -69,19 +75,29 @@ impl Status {
     }
 }
 
-impl Running {
-    /// Logs the problems that are new.
-    pub(super) fn set_problems(&self, mut problems: Vec<Str>) {
-        problems.truncate(MAX_PROBLEMS);
-        let mut status = self.sync.lock();
-        for problem in problems.iter().filter(|it| !status.problems.contains(it)) {
-            tracing::warn!(mirror = %self.name, %problem, "a mirror cannot follow its source");
+/// The pauses of a periodic task. A round with a problem is repeated sooner, so that a passing one raises no condition.
+pub(super) struct Rounds {
+    interval: Duration,
+    backoff: Backoff,
+}
+
+impl Rounds {
+    pub(super) fn new(interval: Duration) -> Rounds {
+        Rounds { interval, backoff: Backoff::new(FIRST_BACKOFF.min(interval), interval) }
+    }
+
+    pub(super) async fn wait(&mut self, mirrors: &Mirrors, has_problem: bool) {
+        if has_problem {
+            tasks::sleep(self.backoff.next_delay(mirrors.parts.random.next_u64())).await;
+        } else {
+            self.backoff.reset();
+            tasks::sleep(self.interval).await;
         }
-        status.problems = problems;
     }
 }
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
+    let mut rounds = Rounds::new(source.settings.sync_interval);
     for number in 0..u64::MAX {
         if !mirrors.is_coordinator(&mirrors.image()) {
             *running.sync.lock() = Status::default();
@@ -89,16 +105,23 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
         }
         let is_full = number.is_multiple_of(ROUNDS_PER_FULL) || !running.sync.lock().problems.is_empty();
-        match round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await {
-            Ok(problems) => running.set_problems(problems),
-            Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
-            Err(_) if mirrors.view(&running.name).state() != ACTIVE => running.set_problems(Vec::new()),
-            Err(error) => running.set_problems(vec![error.message]),
-        }
+        let result = round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await;
+        let is_active = mirrors.view(&running.name).state() == ACTIVE;
+        let has_problem = {
+            let mut status = running.sync.lock();
+            let about = if status.asked_at.take().is_some() { About::Source } else { About::Other };
+            match result {
+                Ok(problems) => status.problems = problems,
+                Err(error) if error.code == ErrorCode::InvalidUpdateVersion => {}
+                Err(_) if !is_active => status.problems.clear(),
+                Err(error) => status.problems = vec![Problem::new(about, error)],
+            }
+            !status.problems.is_empty()
+        };
         if number.is_multiple_of(ROUNDS_PER_FULL) {
             keep_offsets(&mirrors, &running).await;
         }
-        tasks::sleep(source.settings.sync_interval).await;
+        rounds.wait(&mirrors, has_problem).await;
     }
 }
 
@@ -125,16 +148,21 @@ pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Sourc
     running.sync.into_inner().source_ends
 }
 
-async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Str>> {
+async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Problem>> {
     let mut view = mirrors.view(&running.name);
     let status = mirrors.status(&view).await;
-    let updates: Vec<_> =
-        view.topics_in(TopicState::Mirroring).iter().filter_map(|it| store_progress(it, &status)).collect();
+    let updates: Vec<_> = view
+        .topics_in(TopicState::Mirroring)
+        .iter()
+        .filter_map(|it| store_progress(it, &status, mirrors.now_ms()))
+        .collect();
     if !updates.is_empty() {
         mirrors.update(&mut view, of_topics(updates)).await?;
     }
     // Also for a paused or stopped mirror: the end offsets show its lag, or producers that were left behind.
+    running.sync.lock().asked_at = Some(tasks::now());
     let topics = topics::list(source, &view).await?;
+    running.sync.lock().asked_at = None;
     let ends = source.end_offsets(&same_topics(&view, &topics)).await;
     {
         let known = &mut running.sync.lock().source_ends;
@@ -144,6 +172,12 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     mirrors.watch_tombstones(source, &mut view).await?;
     // The topics that remain suspended are reported, and must not stop the others.
     let _ = mirrors.confirm_cleanup(source, &mut view).await;
+    if view.state() != STOPPED {
+        mirrors.store_unmatched(&mut view, "topics.include", &source.unmatched).await?;
+        if view.state() != ACTIVE || scope == Scope::Groups {
+            mirrors.store_uncopied(&mut view, &topics, &[]).await?;
+        }
+    }
     if view.state() != ACTIVE {
         return Ok(Vec::new());
     }
@@ -156,23 +190,35 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
     running.sync.lock().omits_partitions =
         view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
-    let mut problems: Vec<Str> = Vec::new();
+    let mut problems = Vec::new();
     if scope != Scope::Groups {
-        let found = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
-        problems.extend(found.into_iter().map(|it| it.1));
+        problems = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
+        mirrors.store_uncopied(&mut view, &topics, &problems).await?;
     }
     let mut found = source_groups::read(source, &copied, false).await;
+    if found.problems.is_empty() {
+        let unmatched = source.settings.unmatched_groups(&found.listed);
+        mirrors.store_unmatched(&mut view, "groups.include", &unmatched).await?;
+    }
     let count = found.groups.len();
     match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
         Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
-        result => problems.extend(result.err().map(|error| error.message)),
+        result => problems.extend(result.err().map(|error| Problem::new(About::Other, error))),
     }
-    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups).await?.problems);
+    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups.clone()).await?.problems);
+    found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {
         running.sync.lock().synced = Some((tasks::now(), count));
     }
-    problems.extend(found.problems);
+    problems.extend(found.problems.into_iter().map(|text| group_problem(text, &found.listed)));
     Ok(problems)
+}
+
+/// Brokers report these problems as text, in which a group's id follows the word "group".
+fn group_problem(text: Str, ids: &BTreeSet<Str>) -> Problem {
+    let rest = text.split_once("group ").map_or("", |it| it.1);
+    let id = rest.rmatch_indices([':', ' ']).find_map(|(end, _)| ids.get(&rest[..end])).cloned();
+    Problem { about: About::Group(id), is_lasting: text.contains(source::GRANT), text }
 }
 
 fn is_same(local: &LocalTopic, topics: &SourceTopics) -> bool {
@@ -186,10 +232,10 @@ pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
 }
 
 /// Stores a leader's failure, or how far the copy has come, for later leaders.
-fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> {
+fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
-        let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error));
+        let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error), now_ms);
         update.entries.splice(0..0, offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
         return Some(update);
     }
@@ -202,19 +248,16 @@ fn store_progress(topic: &LocalTopic, status: &Gathered) -> Option<TopicUpdate> 
 }
 
 impl Mirrors {
-    /// Applies the source's topics and configs, and with `is_full` its ACLs. Returns the problems by topic; those of the
-    /// whole mirror have an empty name.
+    /// Applies the source's topics and configs, and with `is_full` its ACLs. Returns the problems.
     pub(super) async fn follow_source(
         &self,
         source: &mut Source,
         view: &mut View,
         topics: &SourceTopics,
         is_full: bool,
-    ) -> Result<Vec<(Str, Str)>> {
+    ) -> Result<Vec<Problem>> {
         let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
-        for topic in std::mem::take(&mut plan.conflicts) {
-            plan.add_problem(&topic.name, "it already exists here: delete it, add it to topics.exclude, or run `vltava mirrors resume` if it is empty");
-        }
+        self.explain_conflicts(view, &mut plan).await;
         let has_updates = !plan.updates.is_empty();
         if has_updates && self.update(view, of_topics(plan.updates.clone())).await.is_err() {
             // One topic that the controller rejects must not keep the others out.
@@ -226,17 +269,35 @@ impl Mirrors {
                     {
                         return Err(error);
                     }
-                    result => plan.problems.extend(result.err().map(|error| (name, error.message))),
+                    result => plan.problems.extend(result.err().map(|error| Problem::new(About::Topic(name), error))),
                 }
             }
         }
         if is_full || has_updates {
+            Box::pin(self.inherit_lineage(source, view)).await?;
             match acls::plan(source, view).await {
                 Ok(Some(update)) => self.update(view, update).await?,
                 Ok(None) => {}
-                Err(error) => plan.problems.push((Str::EMPTY, error.message)),
+                Err(error) => plan.problems.push(Problem::new(About::Acls, error)),
             }
         }
         Ok(plan.problems)
+    }
+
+    /// An existing topic may belong to an application here, so only an operator's request adds it.
+    async fn explain_conflicts(&self, view: &View, plan: &mut topics::Plan) {
+        let names: Vec<Str> = plan.conflicts.drain(..).map(|it| it.name).collect();
+        if names.is_empty() {
+            return;
+        }
+        let status = self.gather(view, &task(view, STATUS, names.clone())).await;
+        for name in names {
+            let mut leaders = status.leaders.range((name.clone(), 0)..=(name.clone(), i32::MAX));
+            let problem = match leaders.all(|(_, it)| it.log_end_offset == 0) {
+                true => format!("{}: run `vltava mirrors resume {}`", uncopied::EXISTS_EMPTY, view.name),
+                false => "it already exists here with other records: delete it, or add it to topics.exclude".to_owned(),
+            };
+            plan.add_problem(&name, &problem);
+        }
     }
 }

@@ -3,9 +3,9 @@
 //! Batches keep the source's leader epochs. Clients ignore metadata with a lower epoch than they have seen in a batch,
 //! and followers do not append batches from a higher one.
 
-use metadata::ConfigResource;
 use metadata::image::Configs;
 use metadata::image::mirror::{TopicState, key};
+use metadata::{ConfigResource, Refusal};
 use types::{LeaderEpoch, Str};
 use wire::metadata_response::Topic as SourceTopic;
 use wire::mirror_update::Topic as TopicUpdate;
@@ -13,7 +13,8 @@ use wire::mirror_update::Topic as TopicUpdate;
 use super::copy::{Stop, check_identity};
 use super::source::{self, Source, SourceTopics};
 use super::view::{LocalTopic, View, entry};
-use super::{Result, configs, tombstones, unavailable};
+use super::watch::Problem;
+use super::{Result, configs, invalid, tombstones, unavailable};
 
 /// The local epochs are raised this far above the source's, when half of that distance is left.
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
@@ -24,19 +25,26 @@ pub(super) struct Plan {
     /// Selected topics that exist here outside any mirror, as they would be created.
     pub(super) conflicts: Vec<TopicUpdate>,
     pub(super) notes: Vec<Str>,
-    /// By topic.
-    pub(super) problems: Vec<(Str, Str)>,
+    pub(super) problems: Vec<Problem>,
 }
 
 impl Plan {
+    /// Adds a problem that an operator must correct.
     pub(super) fn add_problem(&mut self, topic: &Str, problem: &str) {
-        self.problems.push((topic.clone(), format!("topic {topic}: {problem}").into()));
+        self.add_error(topic, &invalid(problem));
+    }
+
+    pub(super) fn add_error(&mut self, topic: &Str, error: &Refusal) {
+        self.problems.push(Problem::of_topic(topic, error));
     }
 }
 
 /// The source's topics that the mirror has or selects.
 pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
     let mut topics = source.metadata(None).await?;
+    // A pattern has done its job if the source has deleted the topic since.
+    let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
+    source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>());
     topics
         .retain(|name, it| view.topics.contains_key(name) || (!it.is_internal && source.settings.selects_topic(name)));
     Ok(topics)
@@ -57,7 +65,7 @@ pub(super) async fn plan(
     for (name, topic) in topics {
         let configs = described.remove(name).transpose();
         if let Some(local) = view.topics.get(name) {
-            let configs = configs.inspect_err(|error| plan.add_problem(name, &error.message)).unwrap_or_default();
+            let configs = configs.inspect_err(|error| plan.add_error(name, error)).unwrap_or_default();
             plan.updates.extend(follow(source, view, local, topic, configs.as_ref(), now_ms()));
             continue;
         }
@@ -67,7 +75,7 @@ pub(super) async fn plan(
             (_, Some(other)) => {
                 plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror()))
             }
-            (Err(error), _) => plan.add_problem(name, &error.message),
+            (Err(error), _) => plan.add_error(name, &error),
             (Ok(configs), None) => {
                 let list = if view.image.topic(name).is_some() { &mut plan.conflicts } else { &mut plan.updates };
                 list.push(add(source, view, name, topic, &configs, now_ms()));
@@ -121,9 +129,9 @@ fn follow(
 ) -> Option<TopicUpdate> {
     match check_identity(Some(topic), local.stored.source_topic_id()) {
         _ if local.stored.state() != TopicState::Mirroring => return None,
-        Err(Stop::Fail(reason)) => return Some(local.fail(&reason)),
+        Err(Stop::Fail(reason)) => return Some(local.fail(&reason, now_ms)),
         // The leaders report it.
-        Err(Stop::Retry(_)) => return None,
+        Err(Stop::Retry(_) | Stop::Blocked(_)) => return None,
         Ok(_) => {}
     }
     let mut update = TopicUpdate { partition_count: topic.partitions.len() as i32, ..local.update(Vec::new()) };

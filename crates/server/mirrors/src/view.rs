@@ -19,6 +19,9 @@ pub(super) const STOPPED: &str = "stopped";
 
 /// The key of the time at which an existing topic finished rewinding. Older group offsets are from before the mirror.
 pub(super) const REWOUND_MS: &str = "rewound.ms";
+/// The keys of the times at which a topic failed, and at which a mirror was paused.
+pub(super) const FAILED_MS: &str = "failed.ms";
+pub(super) const PAUSED_MS: &str = "state.paused.ms";
 
 /// A mirror. One that does not exist has version 0.
 pub(super) struct View {
@@ -81,9 +84,8 @@ impl LocalTopic {
         self.update(entries)
     }
 
-    pub(super) fn fail(&self, reason: &str) -> TopicUpdate {
-        tracing::error!(mirror = self.stored.mirror(), topic = %self.image.name, reason, "a mirrored topic has failed");
-        self.enter(TopicState::Failed, vec![entry(key::ERROR, reason)])
+    pub(super) fn fail(&self, reason: &str, now_ms: i64) -> TopicUpdate {
+        self.enter(TopicState::Failed, vec![entry(key::ERROR, reason), entry(FAILED_MS, now_ms)])
     }
 }
 

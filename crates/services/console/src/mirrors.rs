@@ -41,7 +41,7 @@ struct Topic {
     lag_ms: Option<i64>,
 }
 
-fn tone(state: &str) -> &'static str {
+pub(crate) fn tone(state: &str) -> &'static str {
     match state {
         "active" | "mirroring" => "ok",
         "failed" => "bad",
@@ -77,7 +77,8 @@ async fn list(context: Context) -> Outcome {
         }));
     }
     topics.sort_by_key(|it| it.error.is_empty());
-    let (topics, findings) =
-        (listing.page_of(topics), Findings::new(all.iter().flat_map(health::mirrors::findings).collect()));
+    let topics = listing.page_of(topics);
+    let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
+    let findings = Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
     context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics })
 }

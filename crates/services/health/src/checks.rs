@@ -21,7 +21,7 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let snapshot = Snapshot::read(admin, parts, style).await?;
     let mut alerts = crate::alerts::read(admin, &snapshot.alive()).await;
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
-    alerts.extend(crate::mirrors::read(admin, &snapshot.alive()).await);
+    alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
     let quorum = voters.map_or_else(|finding| vec![finding], |voters| voter_findings(&voters));
     let all = quorum.into_iter().chain(findings(&snapshot, style)).chain(alerts).collect();
     let mut all = crate::conditions::without_duplicates(all);

@@ -1,9 +1,11 @@
 //! Requests about mirrors, and the findings about them. Apache Kafka has no mirrors.
 
+use conditions::{Active, Listing};
 use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, AdminError};
 use wire::mirror_response::Topic;
 use wire::mirrors::Tagged;
+use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{DescribeActivityRequest, MirrorRequest, MirrorResponse};
 
 use crate::finding::{Finding, some_of};
@@ -57,12 +59,35 @@ async fn request_from(
     Err(last)
 }
 
+/// The findings that brokers of version 0.1.0 do not raise as conditions. `raised` has those of the later brokers.
 /// Other checks report brokers that do not respond.
-pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
-    request_from(admin, brokers, &describe_all()).await.unwrap_or_default().mirrors.iter().flat_map(findings).collect()
+pub(crate) async fn read(admin: &Admin, brokers: &[NodeId], raised: &[Finding]) -> Vec<Finding> {
+    let mirrors = request_from(admin, brokers, &describe_all()).await.unwrap_or_default().mirrors;
+    mirrors.iter().flat_map(|mirror| not_raised(mirror, raised)).collect()
 }
 
-/// What is wrong with a mirror.
+/// What is wrong with a mirror, given the conditions of the whole cluster.
+pub fn findings_with(mirror: &Mirror, conditions: &[Active]) -> Vec<Finding> {
+    let conditions = conditions.iter().filter(|it| is_about(it, mirror)).cloned().collect();
+    let mut found = crate::conditions::findings(Listing { conditions, ..Listing::default() });
+    found.extend(not_raised(mirror, &found));
+    found
+}
+
+fn is_about(condition: &Active, mirror: &Mirror) -> bool {
+    condition.subject.mirror.as_deref() == Some(mirror.name.as_str())
+}
+
+fn not_raised(mirror: &Mirror, raised: &[Finding]) -> Vec<Finding> {
+    if wire::activity_tags::text(&mirror.unknown_tags, MIRROR_CONDITIONS_TAG).is_some() {
+        return Vec::new();
+    }
+    let raised: Vec<&Active> = raised.iter().flat_map(|it| &it.conditions).filter(|it| is_about(it, mirror)).collect();
+    let is_raised = |found: &Finding| raised.iter().any(|it| it.name == found.check || found.cause.contains(&it.cause));
+    findings(mirror).into_iter().filter(|found| !is_raised(found)).collect()
+}
+
+/// What is wrong with a mirror, judged only by its description.
 pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     let name = &mirror.name;
     let select = |test: fn(&Topic) -> bool| {
@@ -70,11 +95,11 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
         let names: Vec<_> = topics.iter().map(|it| &it.name).collect();
         Some((some_of(&names), topics.first()?.error.to_string()))
     };
-    let details = format!("`vltava mirrors describe {name}` has the details");
+    let retry = format!("correct the cause, then run `vltava mirrors resume {name}`");
     let failed = select(|it| it.state == "failed").map(|(topics, error)| {
         Finding::error("mirror-failed", format!("mirror {name} has stopped copying {topics}"))
             .cause(error)
-            .remedy(&details)
+            .remedy(&retry)
     });
     let stalled = select(|it| it.state == "stalled").map(|(topics, error)| {
         Finding::warning("mirror-stalled", format!("mirror {name} cannot copy {topics}"))
@@ -104,7 +129,28 @@ pub fn findings(mirror: &Mirror) -> Vec<Finding> {
     let problem = problem.map(|cause| {
         Finding::warning("mirror-sync", format!("mirror {name} cannot follow its source completely"))
             .cause(cause.as_str())
-            .remedy(&details)
+            .remedy(&retry)
     });
     [failed, stalled, behind, paused, left, problem].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use conditions::table::mirrors::MIRROR_PAUSED;
+
+    use super::*;
+
+    #[test]
+    fn each_finding_appears_once_with_earlier_later_and_mixed_brokers() {
+        let topics = vec![Topic { name: "t".into(), state: "failed".into(), ..Topic::default() }];
+        let mut mirror = Mirror { name: "dr".into(), state: "paused".into(), topics, ..Mirror::default() };
+        let paused = |name| MIRROR_PAUSED.because("an operator").mirror(name).describe("broker 1", Some(1), 0);
+        let checks = |mirror: &Mirror, conditions: &[Active]| -> Vec<(&str, usize)> {
+            findings_with(mirror, conditions).iter().map(|it| (it.check, it.conditions.len())).collect()
+        };
+        assert_eq!(checks(&mirror, &[paused("other")]), [("mirror-failed", 0), ("mirror-paused", 0)]);
+        assert_eq!(checks(&mirror, &[paused("dr")]), [("mirror-paused", 1), ("mirror-failed", 0)]);
+        mirror.unknown_tags.push(MIRROR_CONDITIONS_TAG, Default::default());
+        assert_eq!(checks(&mirror, &[paused("dr")]), [("mirror-paused", 1)]);
+    }
 }

@@ -31,7 +31,7 @@ pub(super) struct Configure {
     /// The bytes per second that each broker may fetch, such as 50MB; 0 is unlimited.
     #[arg(long, value_name = "SIZE", value_parser = parse::bytes)]
     rate: Option<usize>,
-    /// Another setting of the mirror, such as topics.exclude=tmp.*; may be repeated.
+    /// Another setting of the mirror, such as topics.exclude=tmp.*; may be repeated. += and -= change a pattern list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::setting)]
     config: Vec<(String, String)>,
     /// For the way back: save and remove the records of existing topics that the source does not have.
@@ -56,6 +56,10 @@ impl Configure {
             return Err(Failure::usage(format!(
                 "{key} is longer than 32 KiB; a trust store needs only the source's CA"
             )));
+        }
+        // Brokers take the number of bytes, and reject other text.
+        for (_, value) in pairs.iter_mut().filter(|(key, _)| key == "bytes.per.second") {
+            *value = parse::bytes(value.trim()).map_or_else(|_| value.clone(), |rate| rate.to_string());
         }
         let settings = pairs.into_iter().map(|(name, value)| Setting {
             name: name.into(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use conditions::Subject;
 use health::finding::some_of;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
@@ -12,7 +13,7 @@ use wire::mirror_response::{Mirror, Topic};
 
 use super::Named;
 
-/// Show the state and the lag of each topic.
+/// Show the state and the lag of each topic, and the mirror's conditions.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava mirrors describe old
@@ -41,8 +42,10 @@ pub(super) fn total_lag(mirror: &Mirror) -> Option<i64> {
 pub(super) async fn list(admin: &Admin) -> Result<Report, Failure> {
     let (mirrors, mut report) = (health::mirrors::describe(admin).await?, Report::new());
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE-CLUSTER", "TOPICS", "LAG", "PROBLEMS"]);
+    let conditions = health::conditions::read(admin, &Subject::default()).await;
     for it in &mirrors {
-        let (topics, problems) = (it.topics.len().to_string(), health::mirrors::findings(it).len().to_string());
+        let topics = it.topics.len().to_string();
+        let problems = health::mirrors::findings_with(it, &conditions).len().to_string();
         table.row([
             it.name.to_string(),
             it.state.to_string(),
@@ -61,6 +64,10 @@ impl Describe {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let response = health::mirrors::request(admin, &self.mirror.request("describe")).await?;
         let mut report = self.mirror.report(&response);
+        let subject = Subject { mirror: Some(self.mirror.name.clone()), ..Subject::default() };
+        let conditions = health::conditions::read(admin, &subject).await;
+        // The others are too recent for a condition, or come from an earlier version.
+        let is_raised = |text: &str| conditions.iter().any(|it| text.contains(&it.cause));
         for mirror in &response.mirrors {
             report.line(format!("mirror {}: {}", mirror.name, mirror.state));
             mirror.settings.iter().for_each(|it| report.line(format!("  {}={}", it.name, it.value)));
@@ -71,13 +78,14 @@ impl Describe {
                 report.line(format!("the offsets of {groups} were copied {age} s ago"));
             }
             let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-            for topic in mirror.topics.iter().filter(|it| !it.error.is_empty()) {
+            for topic in mirror.topics.iter().filter(|it| !it.error.is_empty() && !is_raised(&it.error)) {
                 by_error.entry(&topic.error).or_default().push(&topic.name);
             }
             by_error.iter().for_each(|(error, topics)| report.line(format!("{}: {error}", some_of(topics))));
             let others = mirror.problems.iter().filter(|it| by_error.keys().all(|error| !error.contains(it.as_str())));
-            others.for_each(|problem| report.line(problem));
+            others.filter(|it| !is_raised(it)).for_each(|problem| report.line(problem));
         }
+        crate::conditions::add(&mut report, &conditions);
         Ok(report)
     }
 }

@@ -58,6 +58,9 @@ enum Verb {
   vltava mirrors failover old --dry-run     shows what would be lost
   vltava mirrors failover old")]
     Failover(switch::Failover),
+    /// Accept the lost records that a mirror's conditions report. A further loss raises them again.
+    #[command(after_help = "Examples:\n  vltava mirrors dismiss old --topics orders")]
+    Dismiss(Dismiss),
     /// Delete a mirror and its credentials after the switch. The topics stay.
     #[command(after_help = "Examples:\n  vltava mirrors delete old")]
     Delete(Named),
@@ -68,6 +71,25 @@ struct Named {
     /// The mirror.
     #[arg(value_name = "MIRROR")]
     name: String,
+}
+
+#[derive(Debug, Args)]
+struct Dismiss {
+    #[command(flatten)]
+    mirror: Named,
+    /// Only the topics that match these regular expressions.
+    #[arg(long, value_name = "PATTERNS", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    topics: Option<String>,
+}
+
+impl Dismiss {
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let request =
+            MirrorRequest { topics: self.topics.unwrap_or_default().into(), ..self.mirror.request("dismiss") };
+        let mut report = self.mirror.report(&health::mirrors::request(admin, &request).await?);
+        report.line(format!("mirror {}: losses dismissed", self.mirror.name));
+        Ok(report)
+    }
 }
 
 impl Mirrors {
@@ -87,6 +109,7 @@ impl Mirrors {
                 Verb::Resume(verb) => verb.run(&admin, "resume").await,
                 Verb::Promote(verb) => verb.run(&admin).await,
                 Verb::Failover(verb) => verb.run(&admin).await,
+                Verb::Dismiss(verb) => verb.run(&admin).await,
                 Verb::Delete(verb) => verb.run(&admin, "delete").await,
             }
         })

@@ -4,7 +4,7 @@ use super::*;
 
 impl Pair {
     /// Fails over, and returns the request for the way back.
-    fn turn_back(&self, settings: &[(&str, &str)]) -> MirrorRequest {
+    pub(super) fn turn_back(&self, settings: &[(&str, &str)]) -> MirrorRequest {
         self.run("failover");
         self.run("delete");
         // The truncation of committed records is intended.

@@ -1,6 +1,7 @@
 //! Directed runs of a mirror: what follows the source, what stops a topic, and the way back.
 
 mod compaction;
+mod conditions;
 mod losses;
 
 use metadata::ConfigResource;
@@ -64,6 +65,7 @@ impl Pair {
         target.kill(1);
         target.restart(1);
         target.until_topic(FORTH, TOPIC, |it| it.state == "failed");
+        assert_eq!(target.mirror_conditions(), ["mirror-failed"]);
         assert_eq!(target.values(), ["a", "b", "c"]);
         target.until(&action(FORTH, "promote"), |it| it.error_message.contains("has failed"));
         target.until_done(&MirrorRequest { topics: TOPIC.into(), ..action(FORTH, "failover") });

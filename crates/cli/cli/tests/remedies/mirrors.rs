@@ -1,0 +1,136 @@
+//! The conditions of mirrors, between two single nodes.
+
+use std::path::Path;
+
+use serde_json::Value;
+use testkit::{BrokerProcess, eventually};
+
+use super::{LOOK_INTERVAL, Operator, VLTAVA, start_node};
+
+struct Pair {
+    source_node: BrokerProcess,
+    target_node: BrokerProcess,
+    source: Operator,
+    target: Operator,
+}
+
+impl Pair {
+    /// The source has the topic `a.b` with one record.
+    async fn start() -> Pair {
+        let mut source_node = BrokerProcess::prepare(Path::new(VLTAVA), &[]);
+        let source = Operator::of(source_node.address());
+        source.run(&format!("vltava format -t dGhlLW90aGVyLWNsdXN0ZQ -c {}", source_node.configuration().display()));
+        source_node.start().await;
+        source.run("vltava topics create a.b && echo 1 | vltava produce a.b");
+        let target_node = start_node(&[]).await;
+        Pair { target: Operator::of(target_node.address()), source, source_node, target_node }
+    }
+
+    /// Returns the warnings.
+    fn create(&self, flags: &str) -> String {
+        let file = self.source_node.configuration().with_file_name("client.properties");
+        let address = self.source_node.address();
+        std::fs::write(&file, format!("bootstrap.servers={address}\nsync.interval.ms=300\n")).unwrap();
+        self.target.run(&format!("vltava mirrors create dr --source {} {flags} 2>&1", file.display()))
+    }
+
+    async fn until_copied(&self, topic: &str, values: &str) {
+        eventually("the records are copied", async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.target.try_run(&format!("vltava consume {topic}")).stdout == values.as_bytes()
+        })
+        .await;
+    }
+
+    /// Waits for a condition, runs its command, and sees it end.
+    async fn remedy(&self, name: &str) -> Value {
+        let condition = self.target.wait_for(name).await;
+        self.target.run_command(&condition);
+        self.target.wait_until_cleared(name).await;
+        condition
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn topics_and_patterns_that_are_not_copied_are_named_also_without_the_source() {
+    let mut pair = Pair::start().await;
+    let warnings =
+        pair.create("--topics 'a.b,new-.*,paymnts' --config 'topics.exclude=tmp-*' --config bytes.per.second=5MB");
+    assert!(["`new-.*`", "`paymnts`", "`tmp-*`"].iter().all(|it| warnings.contains(it)), "{warnings}");
+    pair.target.run("vltava topics create new-empty new-own new-lost && echo own | vltava produce new-own");
+    pair.source.run("vltava topics create new-empty new-own && echo 2 | vltava produce new-empty");
+    let name = "mirror-topic-not-copied";
+    eventually("both are raised", async || pair.target.conditions(name).is_some_and(|it| it.len() == 2)).await;
+    assert!(pair.target.run("vltava mirrors describe dr").contains("topic new-own"));
+    assert!(pair.target_node.log().contains(name));
+    for condition in pair.target.conditions(name).unwrap() {
+        pair.target.run_command(&condition);
+    }
+    pair.target.wait_until_cleared(name).await;
+    pair.until_copied("new-empty", "2\n").await;
+    assert_eq!(pair.remedy("mirror-pattern-unmatched").await["subject"]["key"], "topics.include=paymnts");
+
+    pair.target.run("echo own | vltava produce new-lost");
+    pair.source.run("vltava topics create new-lost");
+    pair.target.run("vltava mirrors alter dr --config topics.include+=ordrs");
+    pair.target.wait_for(name).await;
+    pair.target.wait_for("mirror-pattern-unmatched").await;
+    pair.source_node.kill();
+    pair.target_node.kill();
+    pair.target_node.start().await;
+    let output = pair.target.run("vltava mirrors failover dr 2>&1");
+    assert!(output.contains("no record of topic new-lost") && output.contains("`ordrs`"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn each_step_of_a_disaster_has_a_condition_that_its_command_ends() {
+    let mut pair = Pair::start().await;
+    pair.create("");
+    pair.until_copied("a.b", "1\n").await;
+    pair.target.run("vltava mirrors pause dr");
+    pair.source.run("echo lost | vltava produce a.b");
+    eventually("the lag is known", async || pair.target.run("vltava mirrors list --json").contains("\"lag\": 1")).await;
+    pair.source_node.kill();
+    pair.remedy("mirror-paused").await;
+    pair.target.wait_for("mirror-stalled").await;
+    let health = pair.target.try_run("vltava cluster health --json").stdout;
+    let health: Value = serde_json::from_slice(&health).unwrap();
+    let checks = health["findings"].as_array().unwrap().iter().map(|it| it["check"].as_str().unwrap());
+    assert_eq!(checks.filter(|it| it.starts_with("mirror-")).collect::<Vec<_>>(), ["mirror-stalled"]);
+    pair.remedy("mirror-stalled").await;
+    assert_eq!(pair.remedy("mirror-sync").await["subject"]["key"], "retention");
+    pair.remedy("mirror-left-behind").await;
+    assert_eq!(pair.target.run("echo 2 | vltava produce a.b > /dev/null && vltava consume a.b"), "1\n2\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn failed_topic_is_kept_or_copied_again_by_its_remedy() {
+    let pair = Pair::start().await;
+    pair.source.run("vltava topics create axb && echo 1 | vltava produce axb");
+    pair.create("");
+    pair.until_copied("a.b", "1\n").await;
+    pair.until_copied("axb", "1\n").await;
+    let recreate = |topic| {
+        format!("vltava topics delete {topic} && vltava topics create {topic} && echo new | vltava produce {topic}")
+    };
+    pair.source.run(&recreate("a.b"));
+    pair.remedy("mirror-failed").await;
+    pair.target.run("echo 2 | vltava produce a.b");
+    pair.source.run(&recreate("axb"));
+    let condition = pair.target.wait_for("mirror-failed").await;
+    pair.target.run(condition["remedy"].as_str().unwrap().split('`').nth(3).unwrap());
+    pair.until_copied("axb", "new\n").await;
+    pair.target.wait_until_cleared("mirror-failed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn lagging_mirror_catches_up_without_its_rate_limit() {
+    let pair = Pair::start().await;
+    pair.source.run("vltava topics create old --config retention.ms=-1");
+    for value in 1..=3 {
+        pair.source.run(&format!("printf '%0999d\\n' {value} | vltava produce old --timestamp {}", 1_000_000 * value));
+    }
+    pair.create("--topics old --rate 10");
+    pair.remedy("mirror-lag").await;
+    pair.until_copied("old", &format!("{:0999}\n{:0999}\n{:0999}\n", 1, 2, 3)).await;
+}

@@ -1,0 +1,94 @@
+//! Lists of regular expressions for whole names, as in `topics.include`.
+
+use regex::{RegexSet, RegexSetBuilder};
+use types::Str;
+
+use super::{Result, invalid};
+
+/// The compiled size of the patterns of one key.
+const MAX_PATTERN_BYTES: usize = 4 << 20;
+const WILDCARD: &str = ".*";
+
+#[derive(Clone)]
+pub(super) struct Patterns {
+    set: RegexSet,
+    texts: Vec<Str>,
+}
+
+/// Commas separate the patterns, except inside braces and brackets.
+pub(super) fn split(list: &str) -> impl Iterator<Item = &str> {
+    let mut depth = 0;
+    let patterns = list.split(move |character| {
+        depth += i32::from(matches!(character, '{' | '[')) - i32::from(matches!(character, '}' | ']'));
+        character == ',' && depth <= 0
+    });
+    patterns.map(str::trim).filter(|it| !it.is_empty())
+}
+
+/// A list with the patterns of another one, or without them.
+pub(super) fn changed(list: &str, other: &str, adds: bool) -> String {
+    let kept = split(list).filter(|pattern| split(other).all(|it| it != *pattern));
+    kept.chain(split(other).filter(|_| adds)).collect::<Vec<_>>().join(",")
+}
+
+/// The pattern that matches only this name. It has no space and no comma, so it is one argument and one list element.
+pub(super) fn literal(name: &str) -> String {
+    let escape = |character: char| match character {
+        '.' => r"\.".to_owned(),
+        _ if character.is_ascii_alphanumeric() || "_-".contains(character) => character.to_string(),
+        _ => format!(r"\x{{{:x}}}", u32::from(character)),
+    };
+    name.chars().map(escape).collect()
+}
+
+impl Patterns {
+    pub(super) fn parse(key: &str, list: &str) -> Result<Patterns> {
+        let anchored = split(list).map(|it| format!("^(?s:{it})$"));
+        let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
+        set.map(|set| Patterns { set, texts: split(list).map(Str::from).collect() })
+            .map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
+    }
+
+    pub(super) fn matches(&self, name: &str) -> bool {
+        self.set.is_match(name)
+    }
+
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.texts.iter().any(|it| *it == WILDCARD)
+    }
+
+    /// The patterns that match none of these names. The wildcard cannot be misspelled, so it is left out.
+    pub(super) fn unmatched<'n>(&self, names: impl Iterator<Item = &'n Str>) -> std::vec::IntoIter<Str> {
+        let mut left: Vec<usize> = (0..self.texts.len()).filter(|index| self.texts[*index] != WILDCARD).collect();
+        for name in names {
+            if left.is_empty() {
+                break;
+            }
+            let matches = self.set.matches(name);
+            left.retain(|index| !matches.matched(*index));
+        }
+        left.into_iter().map(|index| self.texts[index].clone()).collect::<Vec<_>>().into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literal_matches_only_its_name_also_in_a_list() {
+        for name in ["a.b", "a, b", "{x[", "é*", "a-b_c"] {
+            let list = changed("x{1,2}", &literal(name), true);
+            let patterns = Patterns::parse("key", &list).unwrap();
+            assert!(patterns.matches(name) && patterns.matches("xx") && !patterns.matches("axb"), "{list}");
+            assert_eq!(changed(&list, &literal(name), false), "x{1,2}");
+        }
+    }
+
+    #[test]
+    fn each_pattern_without_a_match_is_found() {
+        let names = ["orders".into(), "payments".into()];
+        let patterns = Patterns::parse("key", "orders, paymnts,pay*,.*").unwrap();
+        assert_eq!(patterns.unmatched(names.iter()).collect::<Vec<_>>(), ["paymnts", "pay*"]);
+    }
+}

@@ -1,0 +1,116 @@
+//! What a mirror selects but does not copy: topics that it cannot add, and patterns that match nothing.
+//!
+//! The coordinator stores both among the mirror's settings, so that a failover can name them without the source.
+
+use std::collections::BTreeMap;
+
+use metadata::image::Configs;
+use types::Str;
+use wire::MirrorUpdate;
+
+use super::patterns;
+use super::source::SourceTopics;
+use super::view::{View, setting};
+use super::watch::{About, Problem};
+use super::{Mirrors, Result};
+
+/// Precedes a topic's name. The value is the cause.
+const TOPIC_PREFIX: &str = "state.uncopied.";
+/// The number of further such topics.
+const FURTHER_TOPICS: &str = "state.uncopied";
+/// Precedes the key of a list of patterns. The value has those without a match.
+const PATTERN_PREFIX: &str = "state.unmatched.";
+const MAX_TOPICS: usize = conditions::MAX_PER_NAME;
+const MAX_CAUSE_BYTES: usize = 500;
+/// A switch names this many topics.
+const MAX_NAMED: usize = 20;
+
+pub(super) const EXISTS_EMPTY: &str = "an empty topic with its name exists here";
+
+/// The topics with their causes.
+pub(super) fn topics(view: &View) -> impl Iterator<Item = (&str, &Str)> {
+    let stored = view.stored.iter().filter_map(|(key, cause)| Some((key.strip_prefix(TOPIC_PREFIX)?, cause)));
+    stored.filter(|(name, _)| !view.topics.contains_key(*name))
+}
+
+fn further_topics(view: &View) -> usize {
+    view.stored.get(FURTHER_TOPICS).and_then(|it| it.parse().ok()).unwrap_or(0)
+}
+
+pub(super) fn count(view: &View) -> usize {
+    topics(view).count() + further_topics(view)
+}
+
+/// The patterns with their keys. One that has been removed since the last round is left out.
+pub(super) fn patterns(view: &View) -> impl Iterator<Item = (&str, &str)> {
+    let lists = view.stored.iter().filter_map(|(key, list)| Some((key.strip_prefix(PATTERN_PREFIX)?, list)));
+    let all = lists.flat_map(|(key, list)| patterns::split(list).map(move |pattern| (key, pattern)));
+    all.filter(|(key, pattern)| view.stored.get(*key).is_some_and(|it| patterns::split(it).any(|it| it == *pattern)))
+}
+
+pub(super) fn pattern_warning(key: &str, pattern: &str) -> Str {
+    let advice = if pattern.contains('*') && !pattern.contains(".*") {
+        "patterns are regular expressions, so write .* for any text"
+    } else {
+        "check its spelling, and that the mirror's principal has Describe there"
+    };
+    format!("the pattern `{pattern}` in {key} matches nothing at the source: {advice}").into()
+}
+
+pub(super) fn pattern_warnings(view: &View) -> impl Iterator<Item = Str> {
+    patterns(view).map(|(key, pattern)| pattern_warning(key, pattern))
+}
+
+/// What a failover of these topics leaves at the source.
+pub(super) fn topic_warnings(view: &View, includes: impl Fn(&str) -> bool) -> Vec<Str> {
+    let mut selected = topics(view).filter(|(name, _)| includes(name));
+    let warning = |(name, cause): (&str, &Str)| format!("no record of topic {name} has been copied: {cause}").into();
+    let mut warnings: Vec<Str> = selected.by_ref().take(MAX_NAMED).map(warning).collect();
+    if let more @ 1.. = selected.count() + further_topics(view) {
+        warnings.push(format!("no record of {more} more topics has been copied").into());
+    }
+    warnings
+}
+
+impl Mirrors {
+    /// Stores which of the source's selected topics the mirror lacks. `problems` has the causes, if they are known.
+    pub(super) async fn store_uncopied(&self, view: &mut View, all: &SourceTopics, problems: &[Problem]) -> Result<()> {
+        let mut causes: BTreeMap<&str, &str> = topics(view).map(|(name, cause)| (name, cause.as_str())).collect();
+        for problem in problems {
+            if let About::Topic(name) = &problem.about {
+                causes.insert(name, problem.text.strip_prefix(&format!("topic {name}: ")).unwrap_or(&problem.text));
+            }
+        }
+        let mut missing = all.keys().filter(|name| !view.topics.contains_key(*name));
+        let mut wanted = Configs::default();
+        for name in missing.by_ref().take(MAX_TOPICS) {
+            let cause = causes.get(name.as_str()).copied().unwrap_or("the mirror has not added it yet");
+            let cause = &cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)];
+            wanted.insert(format!("{TOPIC_PREFIX}{name}").into(), cause.into());
+        }
+        if let more @ 1.. = missing.count() {
+            wanted.insert(FURTHER_TOPICS.into(), more.to_string().into());
+        }
+        self.replace_state(view, FURTHER_TOPICS, &wanted).await
+    }
+
+    /// Stores the patterns of one key that match nothing.
+    pub(super) async fn store_unmatched(&self, view: &mut View, key: &str, all: &[(&str, Str)]) -> Result<()> {
+        let patterns: Vec<&str> = all.iter().filter(|it| it.0 == key).map(|it| it.1.as_str()).collect();
+        let name = format!("{PATTERN_PREFIX}{key}");
+        let wanted = (!patterns.is_empty()).then(|| (Str::from(name.as_str()), Str::from(patterns.join(","))));
+        self.replace_state(view, &name, &wanted.into_iter().collect()).await
+    }
+
+    /// Replaces the keys with this prefix, if they differ.
+    async fn replace_state(&self, view: &mut View, prefix: &str, wanted: &Configs) -> Result<()> {
+        let gone = view.stored.keys().filter(|key| key.starts_with(prefix) && !wanted.contains_key(*key));
+        let changed = wanted.iter().filter(|(key, value)| view.stored.get(*key) != Some(*value));
+        let settings: Vec<_> =
+            gone.map(|key| setting(key, None)).chain(changed.map(|(key, value)| setting(key, Some(value)))).collect();
+        if settings.is_empty() {
+            return Ok(());
+        }
+        self.update(view, MirrorUpdate { settings, ..MirrorUpdate::default() }).await
+    }
+}

@@ -1,0 +1,256 @@
+//! Raises a mirror's conditions. Each leader raises those of its partitions, and the coordinator those of the stored
+//! state and of its last round. They are derived from that state once a second, so none outlives its cause.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::table::mirrors::*;
+use conditions::{Condition, Kind};
+use metadata::Refusal;
+use metadata::image::mirror::{TopicState, key};
+use types::{ErrorCode, Str};
+
+use super::describe::describe_topic;
+use super::gather::Gathered;
+use super::patterns::literal;
+use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
+use super::{Mirrors, Running, cleanup, gaps, uncopied};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A longer lag is a warning.
+const MAX_LAG_MS: i64 = 60_000;
+/// The key of a stopped topic's lag that an operator has accepted.
+pub(super) const DISMISSED_LAG: &str = "dismissed.lag";
+
+/// Why a task of the mirror makes no progress.
+#[derive(Clone, Debug)]
+pub(super) struct Problem {
+    pub(super) about: About,
+    pub(super) text: Str,
+    /// It cannot pass without an operator.
+    pub(super) is_lasting: bool,
+}
+
+/// What a problem stops, which decides its remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum About {
+    /// No request reaches the source.
+    Source,
+    Topic(Str),
+    /// The offsets of one group, or of any.
+    Group(Option<Str>),
+    Acls,
+    Other,
+}
+
+impl Problem {
+    pub(super) fn new(about: About, error: Refusal) -> Problem {
+        Problem { about, is_lasting: is_lasting(&error), text: error.message }
+    }
+
+    pub(super) fn of_topic(topic: &Str, error: &Refusal) -> Problem {
+        let text = format!("topic {topic}: {}", error.message).into();
+        Problem { about: About::Topic(topic.clone()), text, is_lasting: is_lasting(error) }
+    }
+}
+
+pub(super) fn is_lasting(error: &Refusal) -> bool {
+    !matches!(error.code, ErrorCode::BrokerNotAvailable | ErrorCode::InvalidUpdateVersion) && !error.code.is_retriable()
+}
+
+/// The conditions of one mirror, each with whether it is announced at once.
+struct Found<'v> {
+    view: &'v View,
+    conditions: Vec<(Condition, bool)>,
+}
+
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
+    loop {
+        mirrors.review(&running);
+        tasks::sleep(INTERVAL).await;
+    }
+}
+
+impl Mirrors {
+    /// Brings this broker's conditions of a mirror up to date.
+    pub(super) fn review(&self, running: &Running) {
+        let raiser = running.raiser.lock();
+        let Some(raiser) = raiser.as_ref() else { return };
+        let view = self.view(&running.name);
+        let mut found = Found { view: &view, conditions: Vec::new() };
+        if view.state() == ACTIVE {
+            running.local_problems.lock().values().for_each(|problem| found.add_problem(problem));
+        }
+        if self.is_coordinator(&view.image) {
+            found.add_stored();
+            found.add_status(running);
+        }
+        self.add_partitions(running, &mut found);
+        raiser.set(found.conditions.iter().map(|(condition, _)| condition.clone()));
+        found.conditions.into_iter().filter(|it| it.1).for_each(|(condition, _)| raiser.raise_now(condition));
+    }
+
+    /// The first partition with a problem stands for its topic.
+    fn add_partitions(&self, running: &Running, found: &mut Found<'_>) {
+        let view = found.view;
+        let mut by_topic: BTreeMap<(&str, Option<&Str>), (Condition, bool)> = BTreeMap::new();
+        for ((name, number), (id, progress)) in running.progress.lock().iter() {
+            let topic = view.topics.get(name).filter(|it| it.stored.state() == TopicState::Mirroring);
+            let partition = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number));
+            let Some((topic, partition)) = topic.filter(|it| it.image.id == *id).zip(partition) else { continue };
+            let progress = progress.lock();
+            let cause = || format!("partition {number}: {}", progress.error);
+            let mut add = |condition: Condition, is_lasting: bool| {
+                let topic = condition.subject.topic.as_ref().map(|_| &topic.image.name);
+                by_topic.entry((condition.kind.name, topic)).or_insert((condition, is_lasting));
+            };
+            if progress.is_outdated(&topic.stored) {
+                continue;
+            } else if progress.has_failed {
+                add(of_topic(&MIRROR_FAILED, view, name, &cause()), true);
+            } else if view.state() != ACTIVE {
+                continue;
+            } else if !progress.error.is_empty() {
+                let condition = match progress.is_source_down {
+                    true => stalled(view, &progress.error),
+                    false => of_topic(&MIRROR_STALLED, view, name, &cause()).with("flags", only(name)),
+                };
+                add(condition, progress.is_lasting);
+            } else if progress.lag_ms(partition.log_end(), self.now_ms()) > MAX_LAG_MS {
+                add(MIRROR_LAG.because(MIRROR_LAG.usual_cause).mirror(&view.name).topic(name), false);
+            } else if let Some(error) = &progress.gaps.error {
+                let condition = of_topic(&MIRROR_SYNC, view, name, &gaps::cause(name, *number, error));
+                add(altering(condition.key("tombstones"), "compaction.gaps.allowed=true", "skip the check"), false);
+            }
+        }
+        found.conditions.extend(by_topic.into_values());
+    }
+}
+
+impl Found<'_> {
+    fn add_problem(&mut self, problem: &Problem) {
+        let view = self.view;
+        let sync = MIRROR_SYNC.because(&problem.text).mirror(&view.name);
+        let condition = match &problem.about {
+            About::Source => stalled(view, &problem.text),
+            // A topic that could not be added has a condition of its own.
+            About::Topic(name) if view.topics.get(name).is_none_or(|it| it.stored.state() != TopicState::Mirroring) => {
+                return;
+            }
+            About::Topic(name) => with_command(sync.topic(name), "resume", "", "check the rights again"),
+            About::Group(Some(id)) => {
+                altering(sync.group(id), &format!("groups.exclude+={}", literal(id)), "continue without this group")
+            }
+            About::Group(None) => altering(sync.key("groups"), "groups.exclude+=.*", "continue without group offsets"),
+            About::Acls => altering(sync.key("acls"), "acls.sync=false", "continue without ACLs"),
+            About::Other => with_command(sync, "resume", "", "check the settings again"),
+        };
+        self.conditions.push((condition, problem.is_lasting));
+    }
+
+    fn add_stored(&mut self) {
+        let view = self.view;
+        let mut lasting = Vec::new();
+        if view.state() == PAUSED {
+            let paused = MIRROR_PAUSED.because(MIRROR_PAUSED.usual_cause).mirror(&view.name);
+            lasting.push(since(paused, view.stored.get(PAUSED_MS).map_or("", Str::as_str)));
+        }
+        for LocalTopic { image, stored } in view.topics_in(TopicState::Failed) {
+            let failed = of_topic(&MIRROR_FAILED, view, &image.name, stored.text(key::ERROR));
+            lasting.push(since(failed, stored.text(FAILED_MS)));
+        }
+        lasting.extend(suspensions(view));
+        for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {
+            let unmatched = MIRROR_PATTERN_UNMATCHED.because(uncopied::pattern_warning(key, pattern));
+            let unmatched = unmatched.mirror(&view.name).key(format!("{key}={pattern}"));
+            lasting.push(unmatched.with("setting", format!("{key}-={pattern}")));
+        }
+        self.conditions.extend(lasting.into_iter().map(|it| (it, true)));
+        for (name, cause) in uncopied::topics(view).filter(|_| view.state() == ACTIVE) {
+            let condition = MIRROR_TOPIC_NOT_COPIED.because(cause).mirror(&view.name).topic(name);
+            let condition = match cause.starts_with(uncopied::EXISTS_EMPTY) {
+                true => with_command(condition, "resume", "", "copy into the empty topic"),
+                false => altering(condition, &format!("topics.exclude+={}", literal(name)), "continue without it"),
+            };
+            self.conditions.push((condition, false));
+        }
+    }
+
+    /// The results of the coordinator's tasks.
+    fn add_status(&mut self, running: &Running) {
+        let view = self.view;
+        let status = running.sync.lock();
+        if view.state() == ACTIVE {
+            // A source that drops packets causes an error only after a timeout for each of its addresses.
+            if status.asked_at.is_some_and(|at| tasks::now() - at >= MIRROR_STALLED.patience) {
+                self.conditions.push((stalled(view, "the source does not respond"), true));
+            }
+            status.problems.iter().for_each(|problem| self.add_problem(problem));
+        }
+        for (state, reasons) in &status.waiting {
+            let topics = view.topics_in(*state);
+            let Some((topic, reason)) = topics.first().zip(reasons.first()) else { continue };
+            let (verb, flags) = match state {
+                TopicState::Rewinding => ("resume", String::new()),
+                _ => ("failover", only(&topic.image.name)),
+            };
+            let waiting = MIRROR_WAITING.because(reason).mirror(&view.name).key(state.name());
+            self.conditions.push((waiting.with("verb", verb).with("flags", flags), false));
+        }
+        let stopped = view.topics_in(TopicState::Stopped);
+        if stopped.is_empty() {
+            return;
+        }
+        let known = Gathered { source_ends: status.source_ends.clone(), ..Gathered::default() };
+        for topic in stopped {
+            let lag = describe_topic(&topic, "", &known).lag_records;
+            if lag > topic.stored.number(DISMISSED_LAG).max(0) {
+                let cause = format!("{lag} were not copied before a failover, or were written to the source later");
+                self.conditions.push((of_topic(&MIRROR_LEFT_BEHIND, view, &topic.image.name, &cause), true));
+            }
+        }
+    }
+}
+
+/// One for a stopped mirror. Otherwise one for each topic, because the command must not switch the other topics.
+fn suspensions(view: &View) -> Vec<Condition> {
+    let mut topics = cleanup::suspended(view);
+    topics.retain(|it| it.stored.state() == TopicState::Stopped);
+    let accept = |topics: &[LocalTopic], flags: &str| {
+        let condition = MIRROR_SYNC.because(cleanup::suspension_cause(topics)).mirror(&view.name).key("retention");
+        let flags = format!("{flags} --accept-retention");
+        let condition = with_command(condition, "failover", flags.trim_start(), "apply the configs as they are here");
+        since(condition, topics[0].stored.text(key::COMPLETE_MS))
+    };
+    if view.state() == STOPPED {
+        return Vec::from_iter((!topics.is_empty()).then(|| accept(&topics, "")));
+    }
+    topics.chunks(1).map(|it| accept(it, &only(&it[0].image.name)).topic(&it[0].image.name)).collect()
+}
+
+fn of_topic(kind: &'static Kind, view: &View, topic: &str, cause: &str) -> Condition {
+    kind.because(cause).mirror(&view.name).topic(topic).with("pattern", literal(topic))
+}
+
+fn stalled(view: &View, cause: &str) -> Condition {
+    MIRROR_STALLED.because(cause).mirror(&view.name).with("flags", "")
+}
+
+/// The flag that limits a command to one topic.
+fn only(topic: &str) -> String {
+    format!("--topics {}", literal(topic))
+}
+
+fn with_command(condition: Condition, verb: &str, flags: &str, effect: &str) -> Condition {
+    condition.with("verb", verb).with("flags", flags).with("effect", effect)
+}
+
+fn altering(condition: Condition, setting: &str, effect: &str) -> Condition {
+    with_command(condition, "alter", &format!("--config {setting}"), effect)
+}
+
+/// Earlier versions stored no time.
+fn since(condition: Condition, stored_ms: &str) -> Condition {
+    Condition { since_ms: stored_ms.parse().ok(), ..condition }
+}
