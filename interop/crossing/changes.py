@@ -1,7 +1,6 @@
 """Routine administrative changes."""
 
 import random
-from contextlib import ExitStack
 
 from crossing.producers import Producer
 from crossing.rig import Rig
@@ -79,14 +78,10 @@ def delete_records(rig: Rig, chance: random.Random) -> None:
 
 
 def recreate_topic(rig: Rig, chance: random.Random) -> None:
-    if topic := rig.choose_topic(chance, lambda it: not it.is_mirrored and not rig.is_fixed(it)):
+    if topic := rig.choose_topic(chance, lambda it: not it.is_mirrored and rig.can_recreate(it)):
         topic.stop_producer()
-        with ExitStack() as stack:
-            for reader in rig.readers:
-                stack.enter_context(reader.during_recreation(topic))
-            rig.servers.change(f"topics delete {topic.name}", done_if="does not exist")
-            topic.ledger.delete_all()
-            topic.create()
+        with rig.during_recreation(topic):
+            topic.recreate()
         topic.start_producer(chance)
 
 

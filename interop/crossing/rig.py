@@ -1,10 +1,11 @@
 """Everything that runs during one seed: the servers, the topics with their producers, and the readers."""
 
 import random
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from typing import TypeVar
 
+from crossing.mistakes import Mistake
 from crossing.readers.base import Reader
 from crossing.servers import Servers
 from crossing.topics import MIRROR, Kind, Topic
@@ -20,6 +21,8 @@ class Rig:
     def __init__(self, servers: Servers, stack: ExitStack, topics: Sequence[Sequence[Kind]],
                  readers: Mapping[str, type[Reader]], chance: random.Random) -> None:
         self.servers = servers
+        # By slip, the mistakes that no condition has named yet. One may have its effect only in a later round.
+        self.mistakes: dict[str, Mistake] = {}
         client_file(servers.source, "source")
         servers.change(f"mirrors create {MIRROR} --source source.properties --config sync.interval.ms=1000",
                        done_if="already exists")
@@ -46,3 +49,14 @@ class Rig:
 
     def is_fixed(self, topic: Topic) -> bool:
         return any(it.needs_fixed(topic) for it in self.readers)
+
+    def can_recreate(self, topic: Topic) -> bool:
+        # A new topic would end the conditions of the old one.
+        return not self.is_fixed(topic) and not any(topic.name in it.clues for it in self.mistakes.values())
+
+    @contextmanager
+    def during_recreation(self, topic: Topic) -> Iterator[None]:
+        with ExitStack() as stack:
+            for reader in self.readers:
+                stack.enter_context(reader.during_recreation(topic))
+            yield

@@ -3,14 +3,14 @@
 import json
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from confluent_kafka import KafkaException
 
+from crossing.mistakes import Mistake
 from crossing.rig import Rig
 from crossing.servers import CommandError, Unreadable
-from crossing.steps import Mistake
 from crossing.violations import Leftovers, Violation, WorkStopped, WrongRecords
 from harness.expectations import CheckError
 
@@ -18,6 +18,8 @@ from harness.expectations import CheckError
 LIMIT_SECONDS = 180
 POLL_SECONDS = 0.5
 MAX_POLL_SECONDS = 3
+NOTE_SECONDS = 15
+MAX_LOCAL_SEGMENTS = 2
 # The nodes share the disk of this machine, whose free space is no part of a test.
 IGNORED_CHECKS = ("disk-low", "disk-full")
 
@@ -28,6 +30,14 @@ class Condition:
     # The subject, the problem and the cause.
     text: str
     command: str
+    remedy: str
+
+    def command_for(self, mistake: Mistake) -> str:
+        return first_command(self.remedy, mistake.choice) if mistake.choice else self.command
+
+
+def first_command(remedy: str, start: str = "vltava ") -> str:
+    return next((it for it in re.findall(r"`([^`]*)`", remedy) if it.startswith(start)), "")
 
 
 def conditions(rig: Rig) -> list[Condition]:
@@ -36,53 +46,50 @@ def conditions(rig: Rig) -> list[Condition]:
     for finding in rig.servers.query("cluster health", codes=(0, 3))["findings"]:
         for it in finding.get("conditions", []):
             text = f"{json.dumps(it['subject'])}: {it['problem']}: {it['cause']}"
-            found.append(Condition(it["name"], text, it["command"]))
+            found.append(Condition(it["name"], text, it["command"], it["remedy"]))
         if "conditions" not in finding and finding["check"] not in IGNORED_CHECKS:
             # A check of the whole cluster has its command only in the remedy.
-            command = re.search(r"`(vltava [^`]*)`", finding["remedy"])
             text = f"{finding['problem']}: {finding['cause']}"
-            found.append(Condition(finding["check"], text, command[1] if command else ""))
+            found.append(Condition(finding["check"], text, first_command(finding["remedy"]), finding["remedy"]))
     return found
 
 
-class Operator:
-    """Knows nothing but the conditions. It runs the command of each that names a mistake, once."""
-
-    def __init__(self, rig: Rig, mistakes: Sequence[Mistake] = ()) -> None:
-        self.rig = rig
-        self.mistakes = list(mistakes)
-
-    def attend(self) -> None:
-        servers = self.rig.servers
-        if not self.mistakes or not servers.main.is_in_sync():
-            return
-        for condition in conditions(self.rig):
-            for mistake in [it for it in self.mistakes if all(clue in condition.text for clue in it.clues)]:
-                self.mistakes.remove(mistake)
-                servers.note(f"  {condition.name}: {condition.text}")
-                if not condition.command:
-                    raise WorkStopped(f"the remedy of {condition.name} has no command")
-                if mistake.remove_cause:
-                    mistake.remove_cause()
-                servers.note(f"  remedy: {condition.command}")
-                try:
-                    servers.shell(condition.command)
-                except CommandError as error:
-                    raise WorkStopped(f"the remedy of {condition.name} fails: {error}") from None
+def attend(rig: Rig) -> None:
+    """The operator, who runs the command of each condition that names a mistake, once."""
+    if not rig.mistakes or not rig.servers.main.is_in_sync():
+        return
+    for condition in conditions(rig):
+        for slip, mistake in list(rig.mistakes.items()):
+            if all(clue in condition.text for clue in mistake.clues):
+                del rig.mistakes[slip]
+                apply_remedy(rig, condition, mistake)
 
 
-def await_none(operator: Operator, problems: Callable[[], list[str]], violation: type[Violation],
-               seconds: float) -> None:
+def apply_remedy(rig: Rig, condition: Condition, mistake: Mistake) -> None:
+    rig.servers.note(f"  {condition.name}: {condition.text}")
+    command = condition.command_for(mistake)
+    if not command:
+        raise WorkStopped(f"the remedy of {condition.name} lacks the command: {condition.remedy}")
+    with mistake.around_command():
+        rig.servers.note(f"  remedy: {command}")
+        try:
+            rig.servers.shell(command)
+        except CommandError as error:
+            raise WorkStopped(f"the remedy of {condition.name} fails: {error}") from None
+
+
+def await_none(rig: Rig, problems: Callable[[], list[str]], violation: type[Violation], seconds: float) -> None:
     deadline = time.monotonic() + seconds
+    next_note = time.monotonic() + NOTE_SECONDS
     delay = POLL_SECONDS
     while True:
-        for process in operator.rig.processes():
+        for process in rig.processes():
             try:
                 process.running()
             except CheckError as error:
                 raise WorkStopped(str(error)) from None
         found = []
-        for query in (operator.attend, problems):
+        for query in (lambda: attend(rig), problems):
             try:
                 found += query() or []
             except (CommandError, Unreadable, KafkaException) as error:
@@ -90,15 +97,27 @@ def await_none(operator: Operator, problems: Callable[[], list[str]], violation:
         if not found:
             return
         if time.monotonic() > deadline:
-            unnamed = [f"no condition has the texts {it.clues}" for it in operator.mistakes]
+            unnamed = [f"no condition has the texts {it.clues}" for it in rig.mistakes.values()]
             raise violation(*found, *unnamed)
+        if time.monotonic() > next_note:
+            next_note += NOTE_SECONDS
+            rig.servers.note(f"  waiting: {found[0]:.200}")
         time.sleep(delay)
         delay = min(delay * 1.1, MAX_POLL_SECONDS)
 
 
-def check_work_continues(operator: Operator, seconds: float = LIMIT_SECONDS) -> None:
-    """Rule 2. Each partition accepts new records, and each reader gets all that it must."""
-    rig = operator.rig
+def untiered_segments(rig: Rig) -> Iterator[str]:
+    """Each tiered topic has `local.retention.bytes=1`, so only the newest segments may stay on a disk."""
+    for topic in rig.servers.query(f"topics describe {' '.join(it.name for it in rig.topics)}")["topics"]:
+        for partition in (it for it in topic["partitions"] if "local_start_offset" in it):
+            for broker in rig.servers.main.brokers:
+                name = f"{topic['name']}-{partition['partition']}"
+                if (count := len(broker.segments(name))) > MAX_LOCAL_SEGMENTS:
+                    yield f"{broker} keeps {count} segments of the tiered partition {name}"
+
+
+def check_work_continues(rig: Rig, seconds: float = LIMIT_SECONDS) -> None:
+    """Rule 2. Each partition accepts new records, each reader gets all that it must, and tiering catches up."""
     waiting = list(rig.readers)
 
     def unfinished() -> list[str]:
@@ -108,21 +127,10 @@ def check_work_continues(operator: Operator, seconds: float = LIMIT_SECONDS) -> 
             if found := list(waiting[0].unfinished()):
                 return found
             waiting.pop(0)
-        return []
+        losses = [f"no condition reports the loss from {slip}" for slip, it in rig.mistakes.items() if it.is_loss]
+        return [*losses, *untiered_segments(rig)]
 
-    try:
-        await_none(operator, unfinished, WorkStopped, seconds)
-    except WorkStopped:
-        # Readers also wait for records that are lost, and then the loss is the better report.
-        if not any(it.producer and it.producer.is_alive() for it in rig.topics):
-            for topic in rig.topics:
-                try:
-                    differences = list(topic.ledger.compare(rig.servers.read(topic.name, topic.ledger.ends(), 5)))
-                except Unreadable as error:
-                    differences = [str(error)]
-                for difference in differences[:3]:
-                    rig.servers.note(f"  {topic.name}: {difference}")
-        raise
+    await_none(rig, unfinished, WorkStopped, seconds)
 
 
 def check_records(rig: Rig, seconds: float = LIMIT_SECONDS) -> None:
@@ -152,6 +160,6 @@ def leftovers(rig: Rig) -> Iterator[str]:
         yield from (f"{broker} keeps the directory {it}" for it in sorted(logs - assigned))
 
 
-def check_nothing_is_left(operator: Operator, seconds: float = LIMIT_SECONDS) -> None:
+def check_nothing_is_left(rig: Rig, seconds: float = LIMIT_SECONDS) -> None:
     """Rule 3. No condition, no warning, no open transaction and no log without a replica remains."""
-    await_none(operator, lambda: list(leftovers(operator.rig)), Leftovers, seconds)
+    await_none(rig, lambda: list(leftovers(rig)), Leftovers, seconds)

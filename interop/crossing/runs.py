@@ -50,7 +50,9 @@ def play(rig: Rig, seed: int, number: int, steps: Round) -> None:
         return random.Random(f"{seed} {number} {name}")
 
     rig.servers.note(f"round {number}: {steps}")
-    operator = rules.Operator(rig, [SLIPS[name](rig, chance(name)) for name in steps.slips])
+    for name in steps.slips:
+        if mistake := SLIPS[name](rig, chance(name)):
+            rig.mistakes[name] = mistake
     for topic in rig.topics:
         topic.start_producer(chance(topic.name))
     time.sleep(LEAD_SECONDS)
@@ -70,10 +72,10 @@ def play(rig: Rig, seed: int, number: int, steps: Round) -> None:
     for topic in rig.topics:
         if topic.producer:
             topic.producer.finish()
-    rules.check_work_continues(operator)
+    rules.check_work_continues(rig)
     rig.servers.note("  work continues")
     rules.check_records(rig)
-    rules.check_nothing_is_left(operator)
+    rules.check_nothing_is_left(rig)
     for topic in rig.topics:
         topic.processed = len(topic.ledger.entries)
     for reader in rig.readers:

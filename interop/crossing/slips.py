@@ -1,17 +1,53 @@
 """An operator's mistakes. Each stops some work, or leaves something behind, until a condition's remedy is applied."""
 
 import random
+from collections.abc import Iterator
+from contextlib import contextmanager
 
+from crossing.mistakes import Mistake
 from crossing.readers.connect import FileSink
 from crossing.readers.queue import DEAD_LETTERS, ShareGroup
 from crossing.rig import Rig
-from crossing.steps import Mistake
+from crossing.servers import Unreadable
 from crossing.topics import MIRROR
+from harness.waiting import wait_for
 
 
 def pause_mirror(rig: Rig, _: random.Random) -> Mistake:
     rig.servers.change(f"mirrors pause {MIRROR}")
     return Mistake((MIRROR, "paused"))
+
+
+def limit_mirror(rig: Rig, _: random.Random) -> Mistake:
+    rig.servers.change(f"mirrors alter {MIRROR} --rate 10")
+    return Mistake((MIRROR, "behind"))
+
+
+def recreate_source_topic(rig: Rig, chance: random.Random) -> Mistake | None:
+    topic = rig.choose_topic(chance, lambda it: it.is_mirrored and rig.can_recreate(it))
+    if not topic:
+        return None
+    topic.recreate()
+    return Mistake((MIRROR, topic.name, "recreated"), lambda: rig.during_recreation(topic), "vltava topics delete")
+
+
+def delete_waiting_jobs(rig: Rig, chance: random.Random) -> Mistake | None:
+    """Deletes records that all readers but the stopped queue have processed."""
+    topic = rig.choose_topic(chance, lambda it: not it.is_mirrored)
+    if not topic:
+        return None
+    queue = rig.reader(ShareGroup)
+    queue.process.stop()
+    topic.start_producer(chance)
+    topic.stop_producer()
+    others = [it for it in rig.readers if it is not queue]
+    wait_for("the other readers", lambda: [problem for it in others for problem in it.unfinished()],
+             until=lambda problems: not problems, transient=(Unreadable,), max_delay=1)
+    start = topic.ledger.ends()[0] - 1
+    rig.servers.change(f"topics delete-records {topic.name}:0={start}")
+    topic.ledger.delete_before(0, start)
+    queue.process.spawn()
+    return Mistake((queue.name, topic.name, "deleted"), is_loss=True)
 
 
 def delete_dead_letter_topic(rig: Rig, _: random.Random) -> Mistake:
@@ -35,7 +71,13 @@ def limit_dead_letters(rig: Rig, chance: random.Random) -> Mistake:
 def misconfigure_connector(rig: Rig, _: random.Random) -> Mistake:
     sink = rig.reader(FileSink)
     sink.configure({"value.converter": "json"})
-    return Mistake((sink.name, "JSON"), remove_cause=lambda: sink.configure({}))
+
+    @contextmanager
+    def remove_cause() -> Iterator[None]:
+        sink.configure({})
+        yield
+
+    return Mistake((sink.name, "JSON"), remove_cause)
 
 
 def leave_throttle(rig: Rig, chance: random.Random) -> Mistake:

@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from enum import Flag, auto
 
+from crossing.mistakes import Mistake
 from crossing.rig import Rig
 
 
@@ -38,15 +39,5 @@ class Fault:
     takes: Part
 
 
-@dataclass(frozen=True)
-class Mistake:
-    """What a slip leaves behind. The test undoes it only as a condition says."""
-
-    # A condition is about this mistake if its subject, problem or cause has all of these texts.
-    clues: tuple[str, ...]
-    # What the operator does before the printed command, where the remedy says to remove the cause.
-    remove_cause: Callable[[], None] | None = None
-
-
-# It happens at the start of a round, when no work is in flight.
-Slip = Callable[[Rig, random.Random], Mistake]
+# It happens at the start of a round, when no work is in flight. It returns None if it finds no target.
+Slip = Callable[[Rig, random.Random], Mistake | None]

@@ -43,6 +43,9 @@ CHANGES = {
 
 SLIPS: dict[str, Slip] = {
     "pause-mirror": slips.pause_mirror,
+    "limit-mirror": slips.limit_mirror,
+    "recreate-source-topic": slips.recreate_source_topic,
+    "delete-waiting-jobs": slips.delete_waiting_jobs,
     "delete-dead-letter-topic": slips.delete_dead_letter_topic,
     "disable-dead-letter-topic": slips.disable_dead_letter_topic,
     "limit-dead-letters": slips.limit_dead_letters,

@@ -1,14 +1,15 @@
 """The short form: fixed rounds. Then the test breaks each rule on purpose, and expects the check to notice."""
 
 import random
+from contextlib import contextmanager
 
 import pytest
 
 from crossing import rules, runs, slips
+from crossing.mistakes import Mistake
 from crossing.plans import Plan, Round
 from crossing.readers.groups import ConsumerGroup
 from crossing.servers import CommandError
-from crossing.steps import Mistake
 from crossing.topics import MIRROR
 from crossing.violations import Leftovers, WorkStopped, WrongRecords
 from harness.waiting import wait_for
@@ -44,15 +45,18 @@ def stop_a_reader_in_silence(rig):
     rig.topics[0].start_producer(random.Random(1))
     rig.topics[0].stop_producer()
     with pytest.raises(WorkStopped, match="consumer lacks"):
-        rules.check_work_continues(rules.Operator(rig), seconds=0)
+        rules.check_work_continues(rig, seconds=0)
 
 
 def break_a_remedy(rig):
-    clues = slips.pause_mirror(rig, random.Random(1)).clues
-    # The printed command then reads a profile that does not exist.
-    mistake = Mistake(clues, remove_cause=lambda: rig.servers.variables.update(VLTAVA_PROFILE="missing"))
+    @contextmanager
+    def missing_profile():
+        rig.servers.variables["VLTAVA_PROFILE"] = "missing"
+        yield
+
+    rig.mistakes["pause-mirror"] = Mistake(slips.pause_mirror(rig, random.Random(1)).clues, missing_profile)
     with pytest.raises(WorkStopped, match=f"the remedy of mirror-paused fails: `vltava mirrors resume {MIRROR}`"):
-        rules.check_work_continues(rules.Operator(rig, [mistake]))
+        rules.check_work_continues(rig)
 
 
 def leave_something_behind(rig):
@@ -61,7 +65,7 @@ def leave_something_behind(rig):
     (rig.servers.main.brokers[0].data / "gone-0").mkdir()
     (rig.servers.main.brokers[0].data / "gone-0/0.log").touch()
     with pytest.raises(Leftovers, match="(?s)throttle-left.*keeps the directory gone-0"):
-        rules.check_nothing_is_left(rules.Operator(rig), seconds=0)
+        rules.check_nothing_is_left(rig, seconds=0)
 
 
 def test_fixed_rounds(checks):

@@ -59,6 +59,11 @@ class Topic:
         if self.is_mirrored:
             self.servers.configure(f"--topic {self.name}", SMALL_SEGMENTS | storage)
 
+    def recreate(self) -> None:
+        self.servers.change(f"topics delete {self.name}", self.origin, done_if="does not exist")
+        self.ledger.delete_all()
+        self.create()
+
     def start_producer(self, chance: random.Random) -> None:
         self.producer = self.producer_class(self.name, self.ledger, lambda: self.partitions,
                                             client_settings(self.origin), random.Random(chance.random()))
