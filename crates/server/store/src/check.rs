@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use runtime::Random;
 use tokio::time::Instant;
 
-use crate::{ErrorKind, Object, PART_BYTES, Result, Store, StoreError};
+use crate::{Backend, ErrorKind, Object, PART_BYTES, Result, Store, StoreConfig, StoreError, StoreProvider};
 
 /// The number of requests whose median is reported.
 const SAMPLES: usize = 5;
@@ -52,6 +52,20 @@ impl Store {
         ]
     }
 
+    /// The settings of the bucket and of the client that cost money without need, as far as a client can see them.
+    pub async fn cost_warnings(&self) -> Vec<&'static str> {
+        let Backend::Real(client) = &self.backend else { return Vec::new() };
+        let mut version = None;
+        // Google gives every object a generation, with or without versioning.
+        if matches!(client.config.provider, StoreProvider::S3 | StoreProvider::Azure) {
+            let name = format!("vltava-check-{:016x}/versioned", Random::system().next_u64());
+            // `check` reports failed requests.
+            version = client.put_for_version(&name).await.unwrap_or_default();
+            let _ = self.delete(&name).await;
+        }
+        cost_warnings(&client.config, version.as_deref())
+    }
+
     async fn race(&self, name: &str) -> Result<()> {
         let mut results = join_all((0..RACING_WRITERS).map(|writer| self.create(name, vec![writer].into()))).await;
         match self.create(name, Bytes::from_static(b"late")).await {
@@ -81,6 +95,30 @@ impl Store {
             Ok(_) => ensure(false, "a deleted object still exists"),
         }
     }
+}
+
+/// `version` is the id that a new object has got.
+pub(crate) fn cost_warnings(config: &StoreConfig, version: Option<&str>) -> Vec<&'static str> {
+    let option =
+        |name: &str| config.options.iter().find(|it| it.0.trim_start_matches("aws_") == name).map(|it| it.1.as_str());
+    let uses_kms = option("server_side_encryption") == Some("aws:kms");
+    let found = [
+        (
+            version.is_some_and(|it| it != "null"),
+            "the bucket keeps versions, so deleted records stay and are billed; turn versioning off, or add a lifecycle \
+             rule that expires noncurrent versions and delete markers",
+        ),
+        (
+            uses_kms && option("sse_bucket_key_enabled") != Some("true"),
+            "with aws:kms, every request also calls KMS; set vltava.store.option.sse.bucket.key.enabled=true",
+        ),
+        (
+            config.provider == StoreProvider::Google,
+            "by default Google keeps and bills deleted objects for seven days, which for diskless topics is a second copy \
+             of all records; turn soft delete off, unless you have",
+        ),
+    ];
+    found.into_iter().filter_map(|(holds, warning)| holds.then_some(warning)).collect()
 }
 
 async fn timed<F: Future<Output = Result<()>>>(name: &'static str, count: usize, request: impl Fn() -> F) -> Step {

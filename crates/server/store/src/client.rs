@@ -44,7 +44,7 @@ pub(crate) fn threads() -> Result<Handle> {
 
 pub(crate) struct Client {
     objects: Arc<dyn ObjectStore>,
-    config: Arc<StoreConfig>,
+    pub(crate) config: Arc<StoreConfig>,
     /// What precedes each name. It need not end with a slash.
     prefix: String,
     threads: Handle,
@@ -65,6 +65,13 @@ impl Client {
 
     pub(crate) fn url(&self) -> &str {
         &self.config.url
+    }
+
+    pub(crate) fn location(&self) -> String {
+        match self.config.provider {
+            StoreProvider::File => format!("file:///{}", self.prefix.trim_end_matches('/')),
+            _ => self.config.url.clone(),
+        }
     }
 
     /// Starts a request now, and returns the future of its result.
@@ -114,6 +121,13 @@ impl Client {
         self.protect(name).await?;
         let (objects, path) = self.locate(name)?;
         let request = async move { objects.put_opts(&path, content.into_iter().collect(), options).await.map(drop) };
+        self.start(Operation::Put, name, request.boxed()).await
+    }
+
+    /// Writes an empty object, and returns its version id.
+    pub(crate) async fn put_for_version(&self, name: &str) -> Result<Option<String>> {
+        let (objects, path) = self.locate(name)?;
+        let request = async move { Ok(objects.put(&path, Bytes::new().into()).await?.version) };
         self.start(Operation::Put, name, request.boxed()).await
     }
 

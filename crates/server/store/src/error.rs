@@ -109,7 +109,9 @@ pub(crate) fn explain(
         root = source;
     }
     let after = |marker: &str| text.split_once(marker).map(|(_, rest)| rest);
-    let status: Option<u16> = after("status code: ").and_then(|rest| rest.get(..3)?.parse().ok());
+    // Azure deletes in batches, whose parts have a status of their own.
+    let status = after("status code: ").or_else(|| after("(code: ").filter(|rest| !rest.starts_with("404")));
+    let status: Option<u16> = status.and_then(|rest| rest.get(..3)?.parse().ok());
     let code = after("<Code>").unwrap_or_default().chars().take_while(char::is_ascii_alphanumeric);
     let code: String = code.take(MAX_CODE_BYTES).collect();
     let cause = match status {

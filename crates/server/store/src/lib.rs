@@ -9,6 +9,7 @@ mod directory;
 mod error;
 mod monitor;
 mod providers;
+mod renewal;
 mod simulated;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod upload;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 pub use config::{StoreConfig, StoreProvider};
@@ -77,8 +79,36 @@ impl Store {
     pub fn url(&self) -> &str {
         match &self.backend {
             Backend::Real(client) => client.url(),
-            Backend::Simulated(_) => "file:///simulated",
+            Backend::Simulated(client) => client.url(),
         }
+    }
+
+    /// The URL, with an absolute path for a directory.
+    pub fn location(&self) -> String {
+        match &self.backend {
+            Backend::Real(client) => client.location(),
+            Backend::Simulated(client) => client.url().to_owned(),
+        }
+    }
+
+    /// `vltava.store.endpoint`, or an empty text.
+    pub fn endpoint(&self) -> &str {
+        match &self.backend {
+            Backend::Real(client) => client.config.endpoint.as_deref().unwrap_or_default(),
+            Backend::Simulated(_) => "",
+        }
+    }
+
+    /// From now on, every write and deletion of this client and its clones fails without a request.
+    pub fn forbid_changes(&self) {
+        self.monitor.is_read_only.store(true, Ordering::Relaxed);
+    }
+
+    fn check_writable(&self, name: &str) -> Result<()> {
+        if self.monitor.is_read_only.load(Ordering::Relaxed) {
+            return Err(StoreError::new(ErrorKind::Denied, format!("cannot change {name}: the cluster is read-only")));
+        }
+        Ok(())
     }
 
     /// Writes or replaces an object, atomically and durably.
@@ -105,6 +135,7 @@ impl Store {
     }
 
     async fn write(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
+        self.check_writable(name)?;
         let bytes = content.iter().map(Bytes::len).sum();
         let result = match &self.backend {
             Backend::Real(client) => client.put(name, content, options).await,
@@ -170,6 +201,7 @@ impl Store {
 
     /// Deletes an object if it exists.
     pub async fn delete(&self, name: &str) -> Result<()> {
+        self.check_writable(name)?;
         let result = match &self.backend {
             Backend::Real(client) => client.delete(name).await,
             Backend::Simulated(client) => client.delete(name).await,

@@ -1,5 +1,6 @@
 //! Counts a client's requests, and logs the start and the end of a failure instead of each failed request.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -56,7 +57,10 @@ impl Stats {
 }
 
 #[derive(Default)]
-pub(crate) struct Monitor(Mutex<State>);
+pub(crate) struct Monitor {
+    state: Mutex<State>,
+    pub(crate) is_read_only: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -79,7 +83,7 @@ impl Monitor {
 
     fn update(&self, operation: Operation, bytes: usize, error: Option<&StoreError>) {
         use ErrorKind::{Denied, Misconfigured, Unavailable};
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.stats.count(operation, bytes);
         if let Some(error) = error.filter(|it| matches!(it.kind(), Denied | Misconfigured | Unavailable)) {
             state.stats.errors += 1;
@@ -93,10 +97,10 @@ impl Monitor {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        self.0.lock().stats
+        self.state.lock().stats
     }
 
     pub(crate) fn failure(&self) -> Option<StoreError> {
-        self.0.lock().recent().next().cloned()
+        self.state.lock().recent().next().cloned()
     }
 }

@@ -11,8 +11,11 @@ use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, HeaderMap, HeaderValue, ObjectStore, RetryConfig};
 
 use crate::error::{SET_CREDENTIALS, without_secrets};
+use crate::renewal::tolerant;
 use crate::{ErrorKind, Result, StoreError};
 
+const NO_FEDERATION: &str = "Google's workload identity federation files are not supported; use a service account's key, \
+                             GKE's workload identity, or a token in vltava.store.session.token";
 /// S3's canned ACL. The library has no such option, but it signs and sends default headers.
 const ACL: &str = "acl";
 
@@ -28,7 +31,11 @@ pub(crate) fn build(config: &StoreConfig) -> Result<Arc<dyn ObjectStore>> {
         // The client would fail without a system trust store, which a minimal image lacks.
         client = client.with_allow_http(true).with_no_system_certificates(true);
     }
-    let failed = |error: object_store::Error| invalid(config, error);
+    let failed = |error: object_store::Error| {
+        let is_federated = error.to_string().contains("external_account");
+        let error = invalid(config, error);
+        if is_federated { error.with_remedy(NO_FEDERATION) } else { error }
+    };
     let (id, secret, token) = (&config.access_key_id, &config.secret_access_key, &config.session_token);
     match config.provider {
         StoreProvider::S3 => {
@@ -47,20 +54,26 @@ pub(crate) fn build(config: &StoreConfig) -> Result<Arc<dyn ObjectStore>> {
             if is_plain_http(config) && !has_key && !is_anonymous {
                 return Err(invalid(config, "an http endpoint needs static keys").with_remedy(SET_CREDENTIALS));
             }
-            Ok(Arc::new(builder.with_bucket_name(&config.bucket).with_retry(retry).build().map_err(failed)?))
+            let builder = builder.with_bucket_name(&config.bucket).with_retry(retry);
+            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
+            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
         }
         StoreProvider::Azure => {
             let keys =
                 [("endpoint", &config.endpoint), ("account_name", id), ("access_key", secret), ("sas_token", token)];
             let builder = MicrosoftAzureBuilder::new().with_client_options(client);
             let builder = configure(builder, MicrosoftAzureBuilder::with_config, config, "azure_", &keys)?;
-            Ok(Arc::new(builder.with_container_name(&config.bucket).with_retry(retry).build().map_err(failed)?))
+            let builder = builder.with_container_name(&config.bucket).with_retry(retry);
+            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
+            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
         }
         StoreProvider::Google => {
             let keys = [("base_url", &config.endpoint), ("service_account_key", secret), ("bearer_token", token)];
             let builder = GoogleCloudStorageBuilder::new().with_client_options(client);
             let builder = configure(builder, GoogleCloudStorageBuilder::with_config, config, "google_", &keys)?;
-            Ok(Arc::new(builder.with_bucket_name(&config.bucket).with_retry(retry).build().map_err(failed)?))
+            let builder = builder.with_bucket_name(&config.bucket).with_retry(retry);
+            let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
+            Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
         }
         StoreProvider::File => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
         _ => Err(invalid(config, "the provider is not supported")),

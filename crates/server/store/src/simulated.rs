@@ -74,6 +74,7 @@ pub struct Simulated {
 
 #[derive(Default)]
 struct Bucket {
+    url: Option<&'static str>,
     objects: BTreeMap<String, Bytes>,
     late_writes: Vec<Write>,
     faults: Faults,
@@ -149,6 +150,11 @@ impl Simulated {
         self.bucket.lock().denies_write = Some(rule);
     }
 
+    /// Changes the URL that its clients report.
+    pub fn set_url(&self, url: &'static str) {
+        self.bucket.lock().url = Some(url);
+    }
+
     /// Replaces the delays and faults.
     pub fn set_faults(&self, faults: Faults) {
         self.bucket.lock().faults = faults;
@@ -196,6 +202,10 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    pub(crate) fn url(&self) -> &'static str {
+        self.store.bucket.lock().url.unwrap_or("file:///simulated")
+    }
+
     async fn request<T>(&self, operation: Operation, effect: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
         let store = &self.store;
         let faults = store.bucket.lock().faults;

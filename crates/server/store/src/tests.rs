@@ -185,3 +185,23 @@ async fn the_check_passes_a_directory_and_finds_a_server_that_accepts_everything
     let careless = scripted(StoreProvider::S3, response(200, "", 0)).await;
     assert_eq!(failed(careless.check().await), ["read", "list", "conditional write", "multipart upload", "delete"]);
 }
+
+#[test]
+fn costly_settings_give_warnings() {
+    let mut config = StoreConfig::new(StoreProvider::S3, "bucket", "");
+    let count = |config: &StoreConfig, version| check::cost_warnings(config, version).len();
+    assert_eq!([None, Some("null"), Some("3sL4kqtJ")].map(|it| count(&config, it)), [0, 0, 1]);
+    config.options.insert("server_side_encryption".to_owned(), "aws:kms".to_owned());
+    assert_eq!(count(&config, None), 1);
+    config.options.insert("aws_sse_bucket_key_enabled".to_owned(), "true".to_owned());
+    assert_eq!(count(&config, None), 0);
+    assert_eq!(count(&StoreConfig::new(StoreProvider::Google, "bucket", ""), None), 1);
+}
+
+#[test]
+fn denied_part_of_an_azure_batch_is_not_a_network_error() {
+    let text = "Bulk delete request failed for key a/b: This request is not authorized (code: 403)";
+    let error = object_store::Error::Generic { store: "MicrosoftAzure", source: text.into() };
+    let config = StoreConfig::new(StoreProvider::Azure, "container", "");
+    assert_eq!(error::explain(&config, Operation::Delete, "cannot delete", &error).kind(), ErrorKind::Denied);
+}

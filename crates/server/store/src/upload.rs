@@ -71,6 +71,7 @@ impl Upload {
     }
 
     fn begin_call(&mut self) -> Result<()> {
+        self.store.check_writable(&self.name)?;
         if replace(&mut self.is_broken, true) {
             return Err(StoreError::new(ErrorKind::Unavailable, format!("a part of {} was not written", self.name)));
         }
