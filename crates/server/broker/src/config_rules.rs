@@ -8,6 +8,7 @@ use metadata::controller::{ConfigRules, EffectiveConfig};
 use metadata::image::{Configs, ResourceType};
 use metadata::{ClusterImage, ConfigResource, Refusal};
 use object_storage::catalog_topic::{self, CATALOG_TOPIC};
+use object_storage::topic_rules;
 use replicas::live_config::{LiveConfig, in_file};
 use security::jaas::LoginModule;
 use security::sasl::Mechanism;
@@ -87,6 +88,15 @@ fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
+/// The stored dismissal, if the new one is earlier. Each share coordinator prints a command with its own time, and an
+/// operator may run these in any order.
+fn later_dismissal(present: &Configs, configs: &Configs) -> Option<(Str, Str)> {
+    const KEY: &str = "vltava.share.deleted.records.dismissed.ms";
+    let time = |configs: &Configs| configs.get(KEY)?.trim().parse::<i64>().ok();
+    let stored = time(present)?;
+    (time(configs)? < stored).then(|| (KEY.into(), stored.to_string().into()))
+}
+
 impl ConfigRules for KeyTable {
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal> {
         if resource.kind == ResourceType::CLIENT_METRICS {
@@ -138,15 +148,24 @@ impl ConfigRules for KeyTable {
         present: &Configs,
         configs: &Configs,
     ) -> Result<Vec<(Str, Str)>, Refusal> {
+        if resource.kind == ResourceType::GROUP {
+            return Ok(Vec::from_iter(later_dismissal(present, configs)));
+        }
         if resource.kind != ResourceType::TOPIC {
             return Ok(Vec::new());
         }
-        let implied = config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
+        config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
             .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
         if resource.name == CATALOG_TOPIC {
             return catalog_topic::check_configs(present, configs, &self.settings);
         }
-        Ok(implied.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+        Ok(topic_rules::implied(&plain(present), &plain(configs), |name| self.default_of(name)))
+    }
+
+    /// Not with only a plug-in's keys: Apache Kafka's brokers may still be there, and cannot lead a compacted tiered topic.
+    fn has_backup(&self) -> bool {
+        let has_url = self.settings.explicit("vltava.store.url").is_some();
+        self.settings.has_store() && has_url && self.settings.get_bool("vltava.backup.enable")
     }
 
     fn is_list(&self, kind: ResourceType, name: &str) -> bool {
@@ -173,7 +192,7 @@ impl ConfigRules for KeyTable {
     fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig> {
         let live = LiveConfig::of(image, self.settings.node_id());
         let layers = live.layers(&self.settings);
-        let set = plain(configs);
+        let set = topic_rules::without_implied(plain(configs));
         let mut effective: Vec<EffectiveConfig> = config::keys(Scope::Topic)
             .filter(|key| key.importance != config::Importance::Internal)
             .filter(|key| self.settings.lists(key) || set.contains_key(key.name))
@@ -197,6 +216,21 @@ impl ConfigRules for KeyTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn diskless_topic_hides_its_implied_key_and_keeps_its_local_retention_as_a_tiered_one() {
+        let set = |pairs: &[(&str, &str)]| pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        let diskless: BTreeMap<String, String> = set(&[("diskless.enable", "true")]);
+        let mut stored = diskless.clone();
+        stored.extend(plain(&topic_rules::implied(&set(&[]), &diskless, |_| None).into_iter().collect()));
+        assert!(stored.len() == 2 && config::validate_topic(&stored, |_| None).is_ok());
+        assert_eq!(topic_rules::without_implied(stored.clone()), diskless);
+
+        let mut tiered = stored.clone();
+        tiered.remove("diskless.enable");
+        let implied = plain(&topic_rules::implied(&stored, &tiered, |_| None).into_iter().collect());
+        assert_eq!(implied, set(&[("local.retention.ms", "300000"), ("remote.storage.enable", "true")]));
+    }
 
     #[test]
     fn settings_of_a_node_fit_together() {

@@ -7,4 +7,5 @@
 pub mod catalog_topic;
 pub mod remote;
 pub mod tier;
+pub mod topic_rules;
 pub mod wal;

@@ -62,7 +62,7 @@ pub use log::{
     LogMemory, Move, MoveProgress, OffsetAndTimestamp, Origin, Pace, Patches, Purged, Queued, ReadResult, Removal,
     Truncated, Verified,
 };
-pub use log::{CleanerPosition, Deletion, LocalSegment, StartState, StreamCleaner, Tiering};
+pub use log::{CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};
 pub use log::{FloodedTopic, ProducerPressure};
 pub use options::LogOptions;
 pub use producers::{ActiveProducer, RESET_PRODUCER_ID, VerificationGuard};

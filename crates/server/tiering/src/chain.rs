@@ -165,7 +165,7 @@ impl Chain {
         self.log.start == log.start && (self.log.end == log.end || !self.exceeds_log)
     }
 
-    /// The end of what compaction has rewritten. Local records below it are outdated.
+    /// The end of what compaction has rewritten.
     pub fn rewritten_end(&self) -> Offset {
         self.rewritten_end
     }

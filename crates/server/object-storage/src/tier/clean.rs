@@ -17,7 +17,7 @@ use super::leader::{Draft, Leader, READ_BYTES, Upload};
 use super::local;
 use crate::remote::{Access, Cursor, RemoteError};
 
-const SEQUENTIAL: Access = Access { waits: true, reads_ahead: true };
+pub(super) const SEQUENTIAL: Access = Access { waits: true, reads_ahead: true };
 /// A run is long, so it repeats a read this often before it gives up.
 const READ_ATTEMPTS: usize = 4;
 const READ_BACKOFF: Duration = Duration::from_millis(500);
@@ -49,7 +49,7 @@ fn group_length(pieces: &[Piece], segment_bytes: u32) -> Option<usize> {
     length
 }
 
-async fn read(cursor: &mut Cursor<'_>) -> Result<Vec<u8>, RemoteError> {
+pub(super) async fn read(cursor: &mut Cursor<'_>) -> Result<Vec<u8>, RemoteError> {
     for _ in 1..READ_ATTEMPTS {
         match cursor.read(READ_BYTES).await {
             Err(RemoteError::Store(_)) => tasks::sleep(READ_BACKOFF).await,
@@ -135,6 +135,9 @@ impl Leader<'_> {
         let (remote, partition, all) = (self.remote, self.partition, chain.log().start..dirty.end);
         remote.owner().await?;
         let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
+        // A consumer that has read a value from the disk must find its tombstone, even after the segment has left it.
+        let on_disk = partition.local_start().max(partition.log().purged_offset()?);
+        let keeps_from = keeps_from.min(on_disk);
         let (log, offsets, aborted) =
             (partition.log().clone(), dirty.clone(), remote.aborted(partition, chain, all.clone(), true).await?);
         let (mut cleaner, mut position) =

@@ -1,5 +1,9 @@
 //! Local retention. A replica deletes a segment only if its own catalog covers it and it finds the objects itself.
+//!
+//! A compacted topic is also compacted on each disk, below the tiered offset. With unlimited local retention, a replica
+//! downloads what it lacks of it (`download`).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,6 +12,7 @@ use storage::{Log, StorageError, Tiering};
 use tiering::Chain;
 use types::{Offset, TimestampMs, canary};
 
+use super::download;
 use crate::remote::{Remote, RemoteError};
 
 /// The segments that one round checks and deletes.
@@ -20,10 +25,14 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     if rules.tiering == Tiering::Off || log.size() == 0 {
         return Ok(false);
     }
+    let wants_all = download::is_due(partition);
     let (truncations, start, chain) = (log.truncation_count(), partition.local_start(), remote.chain(partition)?);
+    log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
+    // A download brings these segments back together with the values of the tombstones that they lack.
+    let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
     let (planned, directories) = (chain.clone(), remote.logs.directories.clone());
     let plan = move || {
-        let end = deletable_end(&log, &rules, &planned, start, now_ms);
+        let end = deletable_end(&log, &rules, &planned, start..outdated_end, now_ms);
         directories.retain(&log, now_ms);
         end
     };
@@ -56,11 +65,12 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
 }
 
 /// The end of the segments that can go. Rolls the active segment if it is due, so that a quiet partition is copied too.
+/// The range starts at the first local offset. Its segments go whatever the retention.
 fn deletable_end(
     log: &Log,
     rules: &TierRules,
     chain: &Chain,
-    start: Offset,
+    Range { start, end: outdated_end }: Range<Offset>,
     now_ms: TimestampMs,
 ) -> Result<Offset, StorageError> {
     let tiered_end =
@@ -68,14 +78,16 @@ fn deletable_end(
     // Until then, this replica would have to copy its whole log as the leader.
     let limit = if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) };
     let mut end = start;
-    for _ in 0..MAX_SEGMENTS {
+    let mut deletable = start;
+    let mut left = MAX_SEGMENTS;
+    while left > 0 {
         let Some(segment) = log.local_segment(end)? else { break };
         // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
         let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
         let age_ms = now_ms.saturating_sub(segment.modified_ms.filter(|_| goes_by_file).unwrap_or(segment.newest_ms));
         let is_expired = (0..age_ms).contains(&rules.local_retention_ms)
             || u64::try_from(rules.local_retention_bytes).is_ok_and(|bytes| segment.newer_bytes >= bytes.max(1));
-        if !is_expired && segment.size > 0 && end >= chain.rewritten_end() {
+        if !is_expired && segment.size > 0 && end >= outdated_end {
             break;
         }
         if segment.is_active && rules.tiering == Tiering::Copying {
@@ -84,7 +96,12 @@ fn deletable_end(
         if segment.is_active || segment.offsets.end > limit {
             break;
         }
+        // A segment that compaction has emptied has no age, so it goes with the next one.
+        if segment.size > 0 || !log.options().compact || end < outdated_end {
+            deletable = segment.offsets.end;
+            left -= 1;
+        }
         end = segment.offsets.end;
     }
-    Ok(end)
+    Ok(deletable)
 }

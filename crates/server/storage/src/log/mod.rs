@@ -23,6 +23,7 @@ mod headroom;
 mod index_check;
 mod leader_epochs;
 mod memory;
+mod prefix;
 mod producer_memory;
 mod read;
 mod recall;
@@ -62,6 +63,7 @@ pub use checkpoint::Checkpoint;
 pub use compaction::{CleanStats, Cleanable, Cleaned, CleanerOptions, CleanerPosition, Purged, StreamCleaner};
 pub use gaps::GapLimits;
 pub use memory::LogMemory;
+pub use prefix::Prefix;
 pub use producer_memory::{FloodedTopic, ProducerPressure};
 pub use read::{Isolation, ReadResult};
 pub use relocate::{Move, MoveProgress, Pace};
@@ -172,6 +174,8 @@ pub struct Log {
     writes_to_cache: AtomicU8,
     /// A [`Tiering`].
     tiering: AtomicU8,
+    /// A tiered log is compacted only below this offset, so that its copies in the store have every record.
+    tiered_end: AtomicI64,
     /// The latest of `epochs`, or `i64::MIN`.
     latest_epoch: AtomicI64,
     /// Producers that are remembered, as of the last write.
@@ -289,6 +293,7 @@ impl Log {
             is_blocked: AtomicBool::new(false),
             writes_to_cache: AtomicU8::new(0),
             tiering: AtomicU8::new(Tiering::Off as u8),
+            tiered_end: 0.into(),
             checkpoints: Mutex::new(0),
             bookmarks: bookmarks::Bookmarks::default(),
             purged: compaction::PurgedFile::default(),

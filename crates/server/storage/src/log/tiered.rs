@@ -149,7 +149,22 @@ impl Log {
         })
     }
 
-    /// Is a compaction or a move between log directories running? No compaction starts on a tiered log.
+    /// Lets the cleaner compact the local segments below this offset, which the object store has.
+    pub fn set_tiered_end(&self, offset: Offset) {
+        self.tiered_end.store(offset, Ordering::Release);
+    }
+
+    /// The offset below which the cleaner may run.
+    pub(super) fn cleanable_end(&self) -> Offset {
+        if self.is_tiered() { self.tiered_end.load(Ordering::Acquire) } else { Offset::MAX }
+    }
+
+    /// Are some of the records only in the object store?
+    pub fn has_remote_only_records(&self) -> bool {
+        self.is_tiered() && self.state.peek(|state| state.log_start < state.local_start())
+    }
+
+    /// Is a compaction or a move between log directories running?
     pub fn is_in_maintenance(&self) -> bool {
         self.maintenance.is_locked()
     }

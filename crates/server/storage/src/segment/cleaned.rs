@@ -27,6 +27,8 @@ pub(crate) struct CleanedSegment {
     buffer: Vec<u8>,
     index: MemoryIndex,
     interval: u32,
+    /// Ends the names of its files.
+    suffix: &'static str,
 }
 
 /// A segment that is complete and on the disk.
@@ -37,8 +39,18 @@ pub(crate) struct FinishedSegment {
 
 impl CleanedSegment {
     pub(crate) fn create(home: &Arc<Home>, base_offset: Offset, interval: u32) -> Result<CleanedSegment, StorageError> {
-        CleanedSegment::remove(home, base_offset)?;
-        let file = home.open(&name(base_offset, names::LOG, names::CLEANED), Open::Create)?;
+        CleanedSegment::create_as(home, base_offset, interval, names::CLEANED)
+    }
+
+    /// The same with another ending of the files' names.
+    pub(crate) fn create_as(
+        home: &Arc<Home>,
+        base_offset: Offset,
+        interval: u32,
+        suffix: &'static str,
+    ) -> Result<CleanedSegment, StorageError> {
+        CleanedSegment::remove_as(home, base_offset, suffix)?;
+        let file = home.open(&name(base_offset, names::LOG, suffix), Open::Create)?;
         Ok(CleanedSegment {
             home: home.clone(),
             base_offset,
@@ -47,6 +59,7 @@ impl CleanedSegment {
             buffer: Vec::new(),
             index: MemoryIndex::default(),
             interval,
+            suffix,
         })
     }
 
@@ -83,7 +96,7 @@ impl CleanedSegment {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        let path = || self.home.file(&name(self.base_offset, names::LOG, names::CLEANED));
+        let path = || self.home.file(&name(self.base_offset, names::LOG, self.suffix));
         let written = self.file.write_all_at(&[IoSlice::new(bytes)], position);
         written.map_err(|error| self.home.failed("write", &path(), error))
     }
@@ -101,25 +114,29 @@ impl CleanedSegment {
             if kind == names::TXN_INDEX && content.is_empty() {
                 continue;
             }
-            let name = name(self.base_offset, kind, names::CLEANED);
+            let name = name(self.base_offset, kind, self.suffix);
             let file = self.home.open(&name, Open::Create)?;
             file.write_all_at(&[IoSlice::new(&content)], 0)
                 .and_then(|()| file.sync_data())
                 .map_err(|error| self.home.failed("write", &self.home.file(&name), error))?;
         }
-        let path = self.home.file(&name(self.base_offset, names::LOG, names::CLEANED));
+        let path = self.home.file(&name(self.base_offset, names::LOG, self.suffix));
         self.file.sync_data().map_err(|error| self.home.failed("sync", &path, error))?;
         Ok(FinishedSegment { base_offset: self.base_offset, size: self.size })
     }
 
     /// It is not needed.
     pub(crate) fn discard(self) -> Result<(), StorageError> {
-        CleanedSegment::remove(&self.home, self.base_offset)
+        CleanedSegment::remove_as(&self.home, self.base_offset, self.suffix)
     }
 
     /// Removes what is left of an attempt.
     pub(crate) fn remove(home: &Home, base_offset: Offset) -> Result<(), StorageError> {
-        FILES.into_iter().try_for_each(|kind| home.remove(&name(base_offset, kind, names::CLEANED)))
+        CleanedSegment::remove_as(home, base_offset, names::CLEANED)
+    }
+
+    pub(crate) fn remove_as(home: &Home, base_offset: Offset, suffix: &str) -> Result<(), StorageError> {
+        FILES.into_iter().try_for_each(|kind| home.remove(&name(base_offset, kind, suffix)))
     }
 }
 

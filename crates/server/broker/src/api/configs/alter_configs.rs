@@ -9,7 +9,7 @@ use types::ErrorCode;
 use wire::alter_configs_response::Response;
 use wire::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
+use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
 use super::trial;
 use crate::request::Context;
 
@@ -26,12 +26,21 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)
             .and_then(|()| check_alterable(kind))
             .and_then(|()| check_node(&context, kind, &name));
+        for (key, value) in &whole.configs {
+            allowed = allowed.and_then(|()| check_group_value(&context, &whole.resource, key, value.as_ref()));
+        }
         if allowed.is_ok() && trial::is_due(&context, &whole.resource) {
             allowed = match tried {
                 Some(before) => before,
                 None => trial::of_whole(&context, &whole).await,
             };
             tried = Some(allowed.clone());
+        }
+        if allowed.is_ok() {
+            let given =
+                whole.configs.iter().filter_map(|(key, value)| Some((key.to_string(), value.as_ref()?.to_string())));
+            let given = given.collect();
+            allowed = check_tiering(&context, &whole.resource, |set| *set = given).await;
         }
         let waits = allowed.is_ok();
         responses.push((told(kind, &name, allowed.err()), waits));

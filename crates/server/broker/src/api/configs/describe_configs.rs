@@ -8,6 +8,7 @@
 use config::{Resolved, Scope, Settings};
 use metadata::ConfigResource;
 use metadata::image::ResourceType;
+use metadata::state::lineage::Lineage;
 use replicas::live_config::{LiveConfig, set_for};
 use replicas::memory::NAMED_BYTES;
 use security::Operation;
@@ -27,11 +28,12 @@ const UNSET_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (mut unset_groups, mut room) = (0, context.node.memory.work.large().bytes());
+    let lineage = Lineage::default();
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {
         let described = match room {
             0 => Err((ErrorCode::PolicyViolation, "too many resources in one request".into())),
-            _ => describe(&context, asked, &request, &mut unset_groups),
+            _ => describe(&context, asked, &request, &mut unset_groups, &lineage),
         };
         let (code, message, configs) = match described {
             Ok(configs) => (ErrorCode::None, None, configs),
@@ -62,6 +64,7 @@ fn describe(
     asked: &Asked,
     request: &DescribeConfigsRequest,
     unset_groups: &mut usize,
+    lineage: &Lineage,
 ) -> Result<Vec<Config>, Refused> {
     let kind = ResourceType(asked.resource_type);
     authorize(context, Operation::DescribeConfigs, kind, &asked.resource_name)?;
@@ -90,13 +93,15 @@ fn describe(
                 return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
-            let set = set_for(&image, &resource);
+            let set = object_storage::topic_rules::without_implied(set_for(&image, &resource));
             let is_listed = |name: &&str| {
                 set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
             };
+            let lineage = lineage.entries(&image, &node.cluster_id, &asked.resource_name);
             names(Scope::Topic)
                 .filter(is_listed)
                 .filter_map(|name| config::resolve_topic(name, &set, &layers))
+                .chain(lineage.into_iter().filter(|(name, _)| wanted(name)).map(read_only))
                 .collect()
         }
         ResourceType::BROKER if asked.resource_name.is_empty() => {
@@ -131,6 +136,20 @@ fn describe(
         _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),
     };
     Ok(resolved.into_iter().map(|resolved| told(context, resolved, request)).collect())
+}
+
+/// An entry that is no key of the topic. Tools copy neither defaults nor read-only entries.
+fn read_only((name, value): (&str, String)) -> Resolved {
+    Resolved {
+        name: name.to_owned(),
+        value: Some(value),
+        source: config::Source::Default,
+        synonyms: Vec::new(),
+        read_only: true,
+        sensitive: false,
+        kind: config::Kind::Str,
+        words: "What the topic has been through in restores and switches of clusters.",
+    }
 }
 
 /// A limit of memory is shown as the node's budget leaves it; its synonyms say what was set.

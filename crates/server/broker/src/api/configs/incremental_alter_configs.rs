@@ -15,7 +15,7 @@ use wire::incremental_alter_configs_request::Resource as Asked;
 use wire::incremental_alter_configs_response::Response;
 use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::refusal::{Refused, as_told, authorize, check_alterable, check_node};
+use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
 use super::{loggers, trial};
 use crate::request::Context;
 
@@ -99,6 +99,17 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     });
     let changes: Result<Vec<_>, Refused> = changes.collect();
     let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
+    for change in changes.changes.iter().filter(|it| it.operation == ConfigOperation::Set) {
+        check_group_value(context, &changes.resource, &change.name, change.value.as_ref())?;
+    }
+    check_tiering(context, &changes.resource, |set| {
+        for change in &changes.changes {
+            let present = set.remove(change.name.as_str()).unwrap_or_default();
+            let value = change.operation.applied(&present, change.value.as_deref().unwrap_or_default());
+            set.extend(value.map(|it| (change.name.to_string(), it)));
+        }
+    })
+    .await?;
     if trial::is_due(context, &changes.resource) {
         trial::of_changes(context, &changes).await?;
     }

@@ -1,7 +1,8 @@
 //! Who may read or change which configuration.
 
-use metadata::Refusal;
+use coordinators::share_partitions::check_dead_letter_topic;
 use metadata::image::ResourceType;
+use metadata::{ConfigResource, Refusal};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 
@@ -38,12 +39,48 @@ pub(super) fn check_node(context: &Context, kind: ResourceType, name: &str) -> R
     Err((ErrorCode::InvalidRequest, message.into()))
 }
 
+/// Rejects a new dead letter topic that can never be written. A broker checks this, because a controller may lack the
+/// brokers' `errors.deadletterqueue.topic.name.prefix`.
+pub(super) fn check_group_value(
+    context: &Context,
+    resource: &ConfigResource,
+    key: &str,
+    value: Option<&Str>,
+) -> Result<(), Refused> {
+    let is_checked = resource.kind == ResourceType::GROUP && key == "errors.deadletterqueue.topic.name";
+    let Some(value) = value.filter(|it| is_checked && context.node.broker.is_some() && !it.trim().is_empty()) else {
+        return Ok(());
+    };
+    let image = context.node.cluster.image();
+    match check_dead_letter_topic(value.trim(), &image, &context.node.settings) {
+        Err(error) if image.config(resource, key) != Some(value) => {
+            Err((ErrorCode::InvalidConfig, format!("{key}: {error}").into()))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// What the controller has refused, as a broker says it: a setting of a node that does not fit is a request that does not.
 pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -> Refused {
     let is_of_node = kind == ResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
     match refusal.code {
         ErrorCode::InvalidConfig if is_of_node => (ErrorCode::InvalidRequest, refusal.message),
         code => (code, refusal.message),
+    }
+}
+
+/// Rejects a change of a topic that would lose the keys of a compacted one. Only a broker can ask the leaders.
+pub(super) async fn check_tiering(
+    context: &Context,
+    resource: &ConfigResource,
+    change: impl FnOnce(&mut std::collections::BTreeMap<String, String>),
+) -> Result<(), Refused> {
+    let remote = context.node.broker.as_ref().and_then(|it| it.remote.as_ref());
+    match remote.filter(|_| resource.kind == ResourceType::TOPIC && !context.is_forwarded()) {
+        Some(remote) => Box::pin(remote.check_topic_change(&resource.name, change))
+            .await
+            .map_err(|message| (ErrorCode::InvalidConfig, message.into())),
+        None => Ok(()),
     }
 }
 

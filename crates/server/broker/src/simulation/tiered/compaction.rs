@@ -11,6 +11,7 @@ use types::{NO_EPOCH, Uuid};
 
 use super::scenarios::{committed, drain, put, start, transact};
 use super::{Auditor, TIERED, configure, segment_objects};
+use crate::simulation::clients::operator;
 use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
 use crate::simulation::world::World;
 
@@ -115,8 +116,85 @@ fn record_replaces_no_other_before_its_commit_marker_is_in_the_store() {
     world.run_for(1_100);
     transact(&mut world, 1, Err(true));
     world.run_for(8_000);
-    assert_eq!((segment_objects(&world).len(), committed(&mut world).len()), (3, 2));
+    let objects = segment_objects(&world);
+    assert!(objects.len() == 3 && objects.values().any(|it| it.windows(3).any(|it| it == b"old")));
     configure(&mut world, Some(TOPIC), TIERED);
     world.run_for(8_000);
     assert_eq!(world.values(), ["new"]);
+}
+
+const UNLIMITED: &[(&str, &str)] = &[("retention.ms", "-1"), ("local.retention.ms", "-1")];
+const CLASSIC: &[(&str, &str)] = &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
+
+/// Writes a value, a deleted key and an aborted record, and then for long enough that they are compacted.
+fn write_keys(world: &mut World, producer: i64) {
+    put(world, "kept", Some("value"));
+    put(world, "deleted", Some("value"));
+    transact(world, producer, Ok(("kept", "aborted")));
+    world.run_for(1_100);
+    transact(world, producer, Err(false));
+    put(world, "deleted", None);
+    keep_busy(world);
+}
+
+fn keep_busy(world: &mut World) {
+    for _ in 0..5 {
+        world.run_for(2_100);
+        put(world, "busy", Some("value"));
+    }
+}
+
+fn check_keys(world: &mut World) {
+    let mut last: BTreeMap<_, _> = committed(world).into_iter().collect();
+    last.retain(|_, value| value.is_some());
+    assert_eq!(Vec::from_iter(last), ["busy", "kept"].map(|key| (key.to_owned(), Some("value".to_owned()))));
+}
+
+#[test]
+fn compacted_topic_keeps_its_local_retention_and_is_compacted_on_the_disks() {
+    let mut world = start(&[A, B], COMPACTED);
+    configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "true")]);
+    write_keys(&mut world, 1);
+    assert!(!segment_objects(&world).is_empty());
+    world.bucket.set_available(false);
+    world.machine(A).maintain();
+    check_keys(&mut world);
+    assert!(world.values().len() < 8, "{:?}", world.values());
+    // The disk has lost tombstones that the store may still need.
+    world.bucket.set_available(true);
+    configure(&mut world, Some(TOPIC), TIERED);
+    while world.replica(A).unwrap().log().size() > 0 {
+        check_keys(&mut world);
+        world.run_for(200);
+    }
+    check_keys(&mut world);
+}
+
+#[test]
+fn compacted_topic_becomes_classic_only_after_its_keys_are_downloaded() {
+    let mut world = start(&[A, B], COMPACTED);
+    configure(&mut world, Some(TOPIC), TIERED);
+    write_keys(&mut world, 1);
+    // These stay uncompacted in the store.
+    configure(&mut world, Some(TOPIC), &[("min.cleanable.dirty.ratio", "1")]);
+    write_keys(&mut world, 2);
+    drain(&mut world);
+    let mut client = world.client("admin");
+    assert!(!world.complete(async move { operator::configure(&mut client, Some(TOPIC), CLASSIC).await }));
+
+    configure(&mut world, Some(TOPIC), UNLIMITED);
+    let is_whole = |it: &World| [A, B].iter().all(|id| it.replica(*id).is_some_and(|it| it.local_start() == 0));
+    world.wait_for("no download", WAIT_MS, is_whole);
+    world.lose_power(B);
+    world.network.heal();
+    world.restart(B);
+    world.settle();
+    configure(&mut world, Some(TOPIC), CLASSIC);
+    world.wait_for("remote segments stay", WAIT_MS, |world| segment_objects(world).is_empty());
+    check_keys(&mut world);
+    configure(&mut world, Some(TOPIC), COMPACTED);
+    keep_busy(&mut world);
+    world.stop(A);
+    check_keys(&mut world);
+    assert_eq!(crate::simulation::integrity::strays(&world, B), []);
 }

@@ -105,7 +105,8 @@ impl Log {
         pace: &dyn Fn(u64) -> bool,
         replaced: &dyn Fn(Removal),
     ) -> Result<Option<Cleaned>, StorageError> {
-        let Some(_turn) = self.maintenance.try_lock().filter(|_| !self.is_tiered()) else { return Ok(None) };
+        let is_allowed = || cleanable.first_uncleanable <= self.cleanable_end();
+        let Some(_turn) = self.maintenance.try_lock().filter(|_| is_allowed()) else { return Ok(None) };
         match (Run { log: self, cleanable, options, now_ms, pace, replaced, stats: CleanStats::default() })
             .go(replicated)
         {
@@ -151,7 +152,11 @@ impl Run<'_> {
             delete_retention_ms: self.log.options.load().delete_retention_ms,
             // A fetched tombstone can already have a delete horizon. It must not go in the same run as its value, which a
             // replica that is added during the run could still fetch.
-            keeps_from: replicated.map_or(Offset::MAX, |offset| offset.min(self.cleanable.first_dirty)),
+            keeps_from: match self.log.has_remote_only_records() {
+                // The values that the tombstones delete may be in the object store.
+                true => 0,
+                false => replicated.map_or(Offset::MAX, |offset| offset.min(self.cleanable.first_dirty)),
+            },
             purged: 0.into(),
             last_kept: None.into(),
         };

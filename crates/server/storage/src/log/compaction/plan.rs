@@ -53,13 +53,16 @@ impl Log {
     ) -> Result<Option<Cleanable>, StorageError> {
         let options = self.options();
         let state = self.state.load();
-        let (true, Some(active)) = (options.compact && !self.is_tiered(), state.active()) else { return Ok(None) };
-        let fits = |offset: &Offset| (state.log_start..=state.end.offset).contains(offset);
+        let cleanable_end = self.cleanable_end();
+        let start = if self.is_tiered() { state.local_start() } else { state.log_start };
+        let may_clean = options.compact && cleanable_end > start;
+        let (true, Some(active)) = (may_clean, state.active()) else { return Ok(None) };
+        let fits = |offset: &Offset| (start..=state.end.offset).contains(offset);
         let known = cleaned_to.filter(fits);
         self.purged.cleaned_end.store(known.unwrap_or(0), Ordering::Relaxed);
-        let first_dirty = known.unwrap_or(state.log_start);
+        let first_dirty = known.unwrap_or(start);
         let dirty = dirty_segments(&state, first_dirty);
-        let mut limit = state.last_stable.offset.min(active.base_offset);
+        let mut limit = state.last_stable.offset.min(active.base_offset).min(cleanable_end);
         if let Some(young) = first_young(dirty, &options, now_ms)? {
             limit = limit.min(young);
         }

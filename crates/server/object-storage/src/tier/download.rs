@@ -1,0 +1,61 @@
+//! A replica of a compacted topic with unlimited local retention downloads the records that it lacks. The topic is then
+//! readable without the store, and can become classic again.
+
+use std::sync::Arc;
+
+use replicas::partition::{Partition, Tiered};
+use storage::Tiering;
+
+use super::clean::{SEQUENTIAL, read};
+use crate::remote::{Cursor, Remote, RemoteError};
+
+pub(super) fn is_due(partition: &Partition) -> bool {
+    let rules = *Tiered::of(partition).state().rules.lock();
+    let is_unlimited = rules.local_retention_ms < 0 && rules.local_retention_bytes < 0;
+    let log = partition.log();
+    is_unlimited && rules.tiering != Tiering::Off && log.options().compact && log.has_remote_only_records()
+}
+
+/// Returns true if the disk has the whole log now.
+pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
+    let log = partition.log().clone();
+    if !is_due(partition) || partition.local_start() < log.purged_offset()? {
+        return Ok(false);
+    }
+    log.set_tiered_end(0);
+    // A follower's catalog may still list segments that a compaction has replaced.
+    remote.catch_up(partition.key()).await?;
+    let mut prefix = log.begin_prefix();
+    let chain = remote.chain(partition)?;
+    let offsets = chain.log().start..prefix.end();
+    if chain.covered_from(offsets.start) < offsets.end {
+        return Err(RemoteError::Gap(chain.covered_from(offsets.start)));
+    }
+    for piece in chain.within(offsets.clone()) {
+        // The log start offset can be inside a batch.
+        let base = if piece.start == offsets.start { piece.segment.start } else { piece.start };
+        tasks::block_in_place(|| prefix.begin_segment(base))?;
+        let mut cursor = Cursor::new(remote, partition, &chain, piece.start..piece.end.min(offsets.end), SEQUENTIAL);
+        while !cursor.offsets.is_empty() {
+            let batches = read(&mut cursor).await?;
+            tasks::block_in_place(|| prefix.write(&batches))?;
+            if !is_due(partition) {
+                return Ok(false);
+            }
+        }
+        let aborted = remote.aborted_in(&Tiered::of(partition).id(), piece, offsets.end).await?;
+        tasks::block_in_place(|| prefix.end_segment(aborted))?;
+    }
+    let directory = remote.logs.directories.at(partition.directory()).cloned().ok_or(RemoteError::Outdated)?;
+    let prepend = move || {
+        // The cleaner must see the new values before it removes any tombstone. It records the end of a run after
+        // releasing its lock, so once more afterwards.
+        let reset = || directory.set_cleaned_to(&log, log.log_start_offset());
+        Ok(log.prepend(prefix, reset)? && reset().map(|()| true)?)
+    };
+    if !remote.blocking(prepend).await? {
+        return Err(RemoteError::Outdated);
+    }
+    tracing::info!(%partition, from = offsets.start, to = offsets.end, "downloaded the remote records of a compacted topic");
+    Ok(true)
+}

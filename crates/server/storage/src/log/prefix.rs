@@ -1,0 +1,132 @@
+//! Puts the records of a compacted log that were only in the object store back on the disk.
+//!
+//! The new segments are written as `.tmp` files, which the next start removes. They then take the steps of a
+//! compaction together (`.cleaned`, `.swap`, their names), so after a crash the log has all of them or none.
+
+use std::sync::Arc;
+
+use batch::Batches;
+use runtime::Open;
+use types::Offset;
+
+use super::{GapLimits, Log};
+use crate::error::StorageError;
+use crate::names;
+use crate::remote_index::AbortedList;
+use crate::segment::{CleanedSegment, FinishedSegment, Home, Segment};
+
+const IO_BYTES: usize = 1024 * 1024;
+
+/// Segments that will precede a log's first one. Dropping it removes their files.
+pub struct Prefix {
+    home: Arc<Home>,
+    /// The base offset of the log's first segment.
+    end: Offset,
+    truncations: u64,
+    index_interval: u32,
+    started: Vec<Offset>,
+    open: Option<CleanedSegment>,
+    finished: Vec<FinishedSegment>,
+}
+
+impl Prefix {
+    /// The offset up to which it must reach.
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// Starts the next segment.
+    pub fn begin_segment(&mut self, base_offset: Offset) -> Result<(), StorageError> {
+        self.started.push(base_offset);
+        self.open = Some(CleanedSegment::create_as(&self.home, base_offset, self.index_interval, names::TEMPORARY)?);
+        Ok(())
+    }
+
+    /// Adds whole batches to it.
+    pub fn write(&mut self, batches: &[u8]) -> Result<(), StorageError> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        Batches::stored(batches).try_for_each(|batch| open.add(batch?.bytes(), IO_BYTES))
+    }
+
+    /// Ends it with the aborted transactions whose markers it has, and fsyncs it.
+    pub fn end_segment(&mut self, aborted: AbortedList) -> Result<(), StorageError> {
+        let finished = self.open.take().map(|open| open.finish(aborted.entries)).transpose()?;
+        self.finished.extend(finished);
+        Ok(())
+    }
+
+    fn rename_all(&self) -> Result<(), StorageError> {
+        // No swap counts while the first segment is still `.cleaned`, so that one is the first in and the last out.
+        self.finished.iter().try_for_each(|it| it.rename(&self.home, names::TEMPORARY, names::CLEANED))?;
+        self.home.sync_names()?;
+        self.finished.iter().rev().try_for_each(|it| it.rename(&self.home, names::CLEANED, names::SWAP))?;
+        self.home.sync_names()?;
+        self.finished.iter().try_for_each(|it| it.rename(&self.home, names::SWAP, ""))?;
+        self.home.sync_names()
+    }
+}
+
+impl std::fmt::Debug for Prefix {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Prefix").field("end", &self.end).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Prefix {
+    fn drop(&mut self) {
+        for base_offset in &self.started {
+            // The next start removes what stays.
+            let _ = CleanedSegment::remove_as(&self.home, *base_offset, names::TEMPORARY);
+        }
+    }
+}
+
+impl Log {
+    /// Starts the segments from the log start offset to the first local one.
+    pub fn begin_prefix(&self) -> Prefix {
+        Prefix {
+            home: self.home.clone(),
+            truncations: self.truncation_count(),
+            end: self.local_start_offset(),
+            index_interval: self.options.load().index_interval_bytes,
+            started: Vec::new(),
+            open: None,
+            finished: Vec::new(),
+        }
+    }
+
+    /// Returns false, and changes nothing, if the log is busy or has changed. `before` runs while no compaction can.
+    pub fn prepend(
+        &self,
+        prefix: Prefix,
+        before: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<bool, StorageError> {
+        let Some(_turn) = self.maintenance.try_lock() else { return Ok(false) };
+        let Some(first) = prefix.finished.first().map(|it| it.base_offset) else { return Ok(false) };
+        before()?;
+        // The store's compaction may have removed batches and tombstones anywhere in the prefix.
+        self.allow_gaps(GapLimits { known: prefix.end, inherited: 0 })?;
+        self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
+        self.with_writer(|open| {
+            let is_unchanged = self.is_tiered()
+                && self.truncation_count() == prefix.truncations
+                && self.state.load().segments.first().is_some_and(|it| it.base_offset == prefix.end);
+            // A move to another log directory leaves the files behind.
+            let name = names::file_name(first, names::LOG) + names::TEMPORARY;
+            if !is_unchanged || self.home.open_if_there(&name, Open::Read)?.is_none() {
+                return Ok(false);
+            }
+            // Only the next start can finish or undo a part of the steps.
+            prefix.rename_all().inspect_err(|error| self.home.health().fail(error))?;
+            let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.home.clone(), it.base_offset, it.size));
+            let added: Vec<_> = prefix.finished.iter().map(segment).collect();
+            self.publish(|state, _| state.segments = [&added[..], &state.segments[..]].concat().into());
+            self.home.announce_first_segment(first);
+            self.record_segments();
+            self.count_memory(open);
+            // The scan stores a checksum that is missing.
+            added.iter().try_for_each(|it| it.record_aborted_checksum().or_else(|_| self.home.check()))?;
+            Ok(true)
+        })
+    }
+}
