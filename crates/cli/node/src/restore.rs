@@ -16,10 +16,11 @@ use types::{NodeId, Uuid};
 /// Format empty log directories for a new cluster with the topics, records, users and offsets in a bucket.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster loses the bucket.
+    after_help = "Run it in place of `vltava format` on every node, and then start the nodes. The old cluster must have stopped.
 
 Examples:
   vltava restore s3://bucket/prefix --dry-run     lists each partition's offsets and gaps, and changes nothing
+  vltava restore s3://bucket/prefix --read-only   a rehearsal, while the old cluster keeps running
   vltava restore s3://bucket/prefix               one node, with its data in ./vltava-data
   vltava restore s3://bucket/prefix -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg"
 )]
@@ -29,6 +30,12 @@ pub struct Restore {
     /// Report what the bucket holds, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Rehearse: the new cluster only reads the bucket and rejects producers, and the old one can keep running.
+    #[arg(long, conflicts_with = "take_over")]
+    read_only: bool,
+    /// Take the bucket although its cluster still runs. `vltava store claim` gives it back.
+    #[arg(long)]
+    take_over: bool,
     /// The node's server.properties. Without it, the node is the one that `vltava serve` starts without a file.
     #[arg(short = 'c', long = "config", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -57,7 +64,7 @@ pub struct Restore {
     #[arg(short = 'N', long, requires = "cluster_id")]
     no_initial_controllers: bool,
     /// For a container's start script: read the KAFKA_* variables, as `vltava serve --from-env` does. On a node that
-    /// is only a broker, it is then no error if the restored cluster already runs.
+    /// is only a broker, it is then no error if the restored cluster has run and is down.
     #[arg(long, requires = "cluster_id")]
     from_env: bool,
     /// Restore although objects are missing or corrupt.
@@ -74,12 +81,21 @@ pub struct Restore {
 impl Restore {
     /// Runs the command.
     pub fn run(mut self) -> Result<ExitCode, Failure> {
+        // A configuration that is valid only with the URL has no store of its own.
+        let configured = self.settings().ok().and_then(|it| it.store());
         self.set.push(format!("vltava.store.url={}", self.url));
-        let settings = match self.from_env {
-            true => crate::serve::load_environment(self.config.as_deref(), &self.set, &[])?.0.settings,
-            false => config_file::load(self.config.as_deref(), &self.set)?.0,
-        };
+        let settings = self.settings()?;
         let store = Store::open(&settings.store().ok_or_else(|| Failure::usage("the URL is empty"))?)?;
+        if let Some(other) = configured.filter(|it| !self.dry_run && it.url != store.url())
+            && Store::open(&other)?.location() != store.location()
+        {
+            return Err(Failure::usage(format!(
+                "the configuration has vltava.store.url={}, but the records stay in {}; set that URL on every node. To \
+                 use another prefix, copy the objects there first and restore from the copy",
+                other.url,
+                store.url()
+            )));
+        }
         let has_peers = settings.quorum_voters().len() > 1
             || !(settings.is_broker() && settings.is_controller())
             || broker::names_other_controllers(&settings);
@@ -91,6 +107,8 @@ impl Restore {
         }
         let mut restore = broker::Restore::default();
         (restore.dry_run, restore.accept_loss) = (self.dry_run, self.accept_loss);
+        restore.read_only = self.read_only;
+        restore.take_over = self.take_over;
         restore.verify_bytes = self.verify_gib.map(|gib| u64::from(gib) << 30);
         restore.brokers = if is_alone { vec![settings.node_id()] } else { self.brokers };
         restore.format = broker::Format {
@@ -104,7 +122,7 @@ impl Restore {
         let restored = match runtime.block_on(restore.run(&store, &Disk::os(), &settings, &Clock::system())) {
             Err(broker::RestoreError::UsedClusterId(id)) if self.from_env && !settings.is_controller() => {
                 let mut report = Report::new();
-                report.line(format!("cluster {id} already runs, so this broker joins it when it starts"));
+                report.line(format!("cluster {id} was already restored, so this broker joins it when it starts"));
                 report.set("formatted", false);
                 return Ok(report.print(self.json)?);
             }
@@ -116,12 +134,23 @@ impl Restore {
                 "formatted for cluster {cluster_id}; start the node with vltava.store.url={}",
                 store.url()
             ));
+            if self.read_only {
+                report.line("the cluster is read-only: it changes nothing in the bucket, and rejects producers");
+            }
+            report.set("read_only", self.read_only);
             report.set("cluster_id", cluster_id);
         } else if restored.has_loss() && !self.accept_loss {
             let remedy = "objects are missing or corrupt, so the node was not formatted; put the objects back, or add --accept-loss";
             report.refuse("bucket", store.url(), remedy);
         }
         Ok(report.print(self.json)?)
+    }
+
+    fn settings(&self) -> Result<config::Settings, Failure> {
+        Ok(match self.from_env {
+            true => crate::serve::load_environment(self.config.as_deref(), &self.set, &[])?.0.settings,
+            false => config_file::load(self.config.as_deref(), &self.set)?.0,
+        })
     }
 }
 
@@ -145,10 +174,27 @@ fn describe(restored: &Restored) -> Report {
     if !table.is_empty() {
         report.table(&table, "");
         report.line(counted(restored.group_offsets, "group offset"));
+        if restored.share_offsets > 0 {
+            let offsets = counted(restored.share_offsets, "start offset");
+            report.line(format!("{offsets} of share groups; records from there on are delivered again"));
+        }
     }
     let brokers: Vec<NodeId> = restored.brokers.iter().copied().collect();
     let at = time::format(restored.metadata_ms);
-    report.line(format!("metadata of {at}, replicas on brokers {}", list(&brokers)));
+    report.line(match restored.joins {
+        true => "the restored cluster already runs, so this node joins it".to_owned(),
+        false => format!("metadata of {at}, replicas on brokers {}", list(&brokers)),
+    });
+    report.set("joins", restored.joins);
+    let mut fewer = Vec::new();
+    for (topic, (before, after)) in &restored.fewer_replicas {
+        report.line(format!("topic {topic}: the replication factor drops from {before} to {after}"));
+        fewer.push(json!({ "topic": topic, "before": before, "after": after }));
+    }
+    if !fewer.is_empty() {
+        report.line("name more --brokers, or add replicas later with `vltava partitions reassign`");
+    }
+    report.set("fewer_replicas", fewer);
     let mut verified = Vec::new();
     for (broker, until) in &restored.verified_until_ms {
         report.line(match until.map(time::format) {
@@ -165,6 +211,9 @@ fn describe(restored: &Restored) -> Report {
     if restored.partitions.iter().any(|it| it.kind == "classic") {
         report.line("classic topics have no records in the bucket, so they return empty");
     }
+    restored.not_carried.iter().for_each(|line| report.line(format!("not carried: {line}")));
+    report.set("not_carried", restored.not_carried.clone());
+    report.set("share_group_offsets", restored.share_offsets);
     restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
     if restored.partitions.iter().any(|it| !it.gaps.is_empty()) {
         report.line("an accepted gap is final; in a compacted topic, the values that it replaced or deleted return");

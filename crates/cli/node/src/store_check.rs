@@ -1,5 +1,6 @@
-//! `vltava store check [FILE | URL]`: whether a node could use its object store.
+//! `vltava store`: checks an object store, claims it for a cluster, and lists what it holds without need.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -7,10 +8,10 @@ use clap::{Args, Subcommand};
 use config::{Scope, StoreConfig};
 use serde_json::json;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash};
+use terminal::output::{Report, Table, counted, dash, list};
 use terminal::{config_file, pairs};
 
-/// Check the object store of tiered and diskless topics.
+/// Check and repair the object store of tiered and diskless topics.
 #[derive(Debug, Args)]
 pub struct Store {
     #[command(subcommand)]
@@ -20,6 +21,9 @@ pub struct Store {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Check(Check),
+    Claim(Claim),
+    Orphans(Orphans),
+    Dismiss(Dismiss),
 }
 
 /// Check the credentials, permissions, conditional writes and latency of an object store.
@@ -31,6 +35,62 @@ enum Verb {
   vltava store check s3://bucket/prefix --set vltava.store.region=eu-central-1
   vltava store check                             in a container with KAFKA_VLTAVA_STORE_URL")]
 struct Check {
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Make a running or stopped cluster the owner of a store that was taken from it, lost or moved.
+///
+/// The conditions store-taken, store-lost and store-wrong-url print this command with its arguments. The brokers
+/// continue without a restart, and upload again what their disks hold.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava store claim server.properties --cluster-id MkU3OEVBNTcwNTJENDM2Qg --incarnation 0
+  vltava store claim server.properties --cluster-id MkU3OEVBNTcwNTJENDM2Qg --incarnation 0 --accept-loss")]
+struct Claim {
+    #[command(flatten)]
+    target: Target,
+    /// The cluster that continues.
+    #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
+    cluster_id: String,
+    /// The incarnation in which that cluster last used its store. It is 0 before the first restore or claim.
+    #[arg(long, value_name = "NUMBER")]
+    incarnation: u32,
+    /// Give up the records that are neither in the store nor on a disk, and those that a restored cluster has added.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Take the store although another cluster runs on it.
+    #[arg(long)]
+    take_over: bool,
+}
+
+/// List the objects that no broker and no restore would read. It changes nothing.
+///
+/// Beside a running cluster, uploads in progress and topics of the last ten seconds can appear. Delete only objects
+/// that a second run lists too.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava store orphans server.properties")]
+struct Orphans {
+    #[command(flatten)]
+    target: Target,
+}
+
+/// End the condition store-records-lost for a topic, and let the brokers delete the WAL objects that were kept for it.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava store dismiss server.properties --topic-id MkU3OEVBNTcwNTJENDM2Qg")]
+struct Dismiss {
+    #[command(flatten)]
+    target: Target,
+    /// The topic's id, which the condition names.
+    #[arg(long, value_name = "ID")]
+    topic_id: types::Uuid,
+}
+
+/// The store, and the form of the output.
+#[derive(Debug, Args)]
+struct Target {
     /// A node's configuration file, or the store's URL.
     #[arg(value_name = "FILE | URL")]
     source: Option<String>,
@@ -48,9 +108,80 @@ struct Check {
 impl Store {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Verb::Check(check) = self.verb;
-        let store = store::Store::open(&check.config()?)?;
-        let steps = tokio::runtime::Builder::new_current_thread().build()?.block_on(store.check());
+        let (Verb::Check(Check { target })
+        | Verb::Claim(Claim { target, .. })
+        | Verb::Orphans(Orphans { target })
+        | Verb::Dismiss(Dismiss { target, .. })) = &self.verb;
+        let keys = target.keys()?;
+        let store = store::Store::open(&store_config(&keys)?)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let report = runtime.block_on(async {
+            match &self.verb {
+                Verb::Check(_) => Ok(Check::run(&store, &keys).await),
+                Verb::Claim(claim) => claim.run(&store).await,
+                Verb::Orphans(_) => Orphans::run(&store).await,
+                Verb::Dismiss(dismiss) => dismiss.run(&store).await,
+            }
+        })?;
+        Ok(report.print(target.json)?)
+    }
+}
+
+impl Claim {
+    async fn run(&self, store: &store::Store) -> Result<Report, Failure> {
+        let mut claim = broker::Claim::default();
+        claim.cluster_id.clone_from(&self.cluster_id);
+        claim.incarnation = self.incarnation.into();
+        claim.accept_loss = self.accept_loss;
+        claim.take_over = self.take_over;
+        let claimed = claim.run(store).await?;
+        let mut report = Report::new();
+        report.line(format!("cluster {} owns {} in incarnation {}", self.cluster_id, store.url(), claimed.incarnation));
+        if !claimed.abandoned.is_empty() {
+            let numbers = list(&claimed.abandoned);
+            report.line(format!(
+                "the objects of incarnation {numbers} were set aside; `vltava store orphans` lists them"
+            ));
+        }
+        report.line("brokers with this URL continue within seconds; `vltava cluster health` shows what remains");
+        report.set("url", store.url());
+        report.set("cluster_id", self.cluster_id.clone());
+        report.set("incarnation", claimed.incarnation);
+        report.set("abandoned_incarnations", claimed.abandoned);
+        Ok(report)
+    }
+}
+
+impl Orphans {
+    async fn run(store: &store::Store) -> Result<Report, Failure> {
+        let orphans = broker::orphans(store).await?;
+        let mut table = Table::new(&["OBJECT", "BYTES", "REASON"]);
+        let mut rows = Vec::new();
+        for orphan in &orphans {
+            table.row([orphan.name.clone(), orphan.size.to_string(), orphan.reason.to_owned()]);
+            rows.push(json!({ "name": orphan.name, "bytes": orphan.size, "reason": orphan.reason }));
+        }
+        let mut report = Report::new();
+        report.table(&table, "every object is in use");
+        report.set("url", store.url());
+        report.set("objects", rows);
+        Ok(report)
+    }
+}
+
+impl Dismiss {
+    async fn run(&self, store: &store::Store) -> Result<Report, Failure> {
+        let count = broker::dismiss_loss(store, self.topic_id).await?;
+        let mut report = Report::new();
+        report.line(format!("dismissed {}", counted(count, "report")));
+        report.set("dismissed", count);
+        Ok(report)
+    }
+}
+
+impl Check {
+    async fn run(store: &store::Store, keys: &BTreeMap<String, String>) -> Report {
+        let steps = store.check().await;
         let (mut report, mut table, mut rows) = (Report::new(), Table::new(&["STEP", "RESULT", "TIME"]), Vec::new());
         for step in &steps {
             let (error, ms) = (step.result.as_ref().err(), step.result.as_ref().ok().map(|it| it.as_secs_f64() * 1e3));
@@ -64,18 +195,46 @@ impl Store {
                 report.refuse("step", step.name, error);
             }
         }
-        let is_ready = steps.iter().all(|step| step.result.is_ok());
+        let mut is_ready = steps.iter().all(|step| step.result.is_ok());
         report.table(&table, "");
+        let warnings = if is_ready { store.cost_warnings().await } else { Vec::new() };
+        warnings.iter().for_each(|warning| report.line(format!("warning: {warning}")));
+        report.set("warnings", warnings);
+        let owner = if is_ready { broker::owning_cluster(store).await.ok().flatten() } else { None };
+        if let Some(owner) = &owner {
+            report.line(format!("it belongs to cluster {owner}"));
+            if let Some(own) = formatted_cluster(keys).filter(|own| own != owner) {
+                let problem = format!(
+                    "this node belongs to cluster {own}; correct vltava.store.url, or see `vltava store claim --help`"
+                );
+                report.refuse("owner", owner, problem);
+                is_ready = false;
+            }
+        }
         report.line(format!("{} is {}", store.url(), if is_ready { "ready" } else { "not ready" }));
         report.set("url", store.url());
+        report.set("owner", owner);
         report.set("ready", is_ready);
         report.set("steps", rows);
-        Ok(report.print(check.json)?)
+        report
     }
 }
 
-impl Check {
-    fn config(&self) -> Result<StoreConfig, Failure> {
+/// The cluster for which the node with these keys was formatted, if its directory is on this machine.
+fn formatted_cluster(keys: &BTreeMap<String, String>) -> Option<String> {
+    let directories = ["metadata.log.dir", "log.dirs", "log.dir"].into_iter().find_map(|key| keys.get(key))?;
+    let file = Path::new(directories.split(',').next()?.trim()).join("meta.properties");
+    pairs::properties(&file).ok()?.into_iter().find(|(key, _)| key == "cluster.id").map(|(_, id)| id)
+}
+
+fn store_config(keys: &BTreeMap<String, String>) -> Result<StoreConfig, Failure> {
+    StoreConfig::from_pairs(keys)?.ok_or_else(|| {
+        Failure::usage("no object store is configured: name its URL, or a node's file that sets vltava.store.url")
+    })
+}
+
+impl Target {
+    fn keys(&self) -> Result<BTreeMap<String, String>, Failure> {
         let url = self.source.clone().filter(|source| source.contains("://"));
         let file = self.source.as_ref().filter(|_| url.is_none());
         let mut keys = file.map(|file| pairs::properties(Path::new(file))).transpose()?.unwrap_or_default();
@@ -90,8 +249,6 @@ impl Check {
                 config::validate(Scope::Broker, key, value)?;
             }
         }
-        StoreConfig::from_pairs(&keys.into_iter().collect())?.ok_or_else(|| {
-            Failure::usage("no object store is configured: name its URL, or a node's file that sets vltava.store.url")
-        })
+        Ok(keys.into_iter().collect())
     }
 }

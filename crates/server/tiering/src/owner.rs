@@ -10,8 +10,12 @@ use crate::FormatError;
 pub struct Owner {
     /// The id of the cluster.
     pub cluster_id: String,
-    /// The number of restores so far.
+    /// Rises with every restore and every `vltava store claim`.
     pub incarnation: u64,
+    /// An existing cluster has claimed the store. Its brokers upload again what they had uploaded before.
+    pub is_claimed: bool,
+    /// With that claim, the cluster gives up the remote segments that the store lacks.
+    pub accepts_loss: bool,
 }
 
 impl Owner {
@@ -22,21 +26,22 @@ impl Owner {
 
     /// Names an owner.
     pub fn new(cluster_id: &str, incarnation: u64) -> Owner {
-        Owner { cluster_id: cluster_id.to_owned(), incarnation }
+        Owner { cluster_id: cluster_id.to_owned(), incarnation, is_claimed: false, accepts_loss: false }
     }
 
     /// The object's content.
     pub fn encode(&self) -> Bytes {
-        seal(&format!("cluster.id={}\nincarnation={}\n", self.cluster_id, self.incarnation))
+        let claim = if self.is_claimed { format!("claim.accepts.loss={}\n", self.accepts_loss) } else { String::new() };
+        seal(&format!("cluster.id={}\nincarnation={}\n{claim}", self.cluster_id, self.incarnation))
     }
 
     /// Reads the object.
     pub fn decode(content: &[u8]) -> Result<Owner, FormatError> {
         let lines = unseal(content)?;
         let owner = values::<String>(lines, "cluster.id=").zip(values(lines, "incarnation=")).next();
-        owner
-            .map(|(cluster_id, incarnation)| Owner { cluster_id, incarnation })
-            .ok_or_else(|| "it names no cluster".into())
+        let (cluster_id, incarnation) = owner.ok_or("it names no cluster")?;
+        let claim = values::<bool>(lines, "claim.accepts.loss=").next();
+        Ok(Owner { cluster_id, incarnation, is_claimed: claim.is_some(), accepts_loss: claim == Some(true) })
     }
 }
 
@@ -50,6 +55,8 @@ pub struct Lineage {
     pub origin: Option<u64>,
     /// Some of its topics.
     pub topics: Vec<Uuid>,
+    /// The cluster's id, for the case that `vltava/owner` is lost. Earlier releases wrote none.
+    pub cluster_id: Option<String>,
 }
 
 impl Lineage {
@@ -64,7 +71,18 @@ impl Lineage {
     pub fn new<'t>(origin: Option<u64>, topics: impl Iterator<Item = (&'t str, Uuid)>) -> Lineage {
         let mut topics: Vec<_> = topics.map(|(name, id)| (!name.starts_with("__"), id)).collect();
         topics.sort_unstable();
-        Lineage { origin, topics: topics.into_iter().take(Lineage::MAX_TOPICS).map(|(_, id)| id).collect() }
+        let topics = topics.into_iter().take(Lineage::MAX_TOPICS).map(|(_, id)| id).collect();
+        Lineage { origin, topics, cluster_id: None }
+    }
+
+    /// The same for this cluster.
+    pub fn of_cluster(self, cluster_id: &str) -> Lineage {
+        Lineage { cluster_id: Some(cluster_id.to_owned()), ..self }
+    }
+
+    /// Does it name a cluster other than this one?
+    pub fn names_other_than(&self, cluster_id: &str) -> bool {
+        self.cluster_id.as_ref().is_some_and(|it| it != cluster_id)
     }
 
     /// Can it describe a cluster with this origin and these topics? A newly formatted cluster knows its origin.
@@ -78,13 +96,18 @@ impl Lineage {
     /// The object's content.
     pub fn encode(&self) -> Bytes {
         let origin = self.origin.iter().map(|origin| format!("origin={origin}\n"));
-        seal(&origin.chain(self.topics.iter().map(|id| format!("topic={id}\n"))).collect::<String>())
+        let cluster = self.cluster_id.iter().map(|id| format!("cluster.id={id}\n"));
+        seal(&origin.chain(cluster).chain(self.topics.iter().map(|id| format!("topic={id}\n"))).collect::<String>())
     }
 
     /// Reads the object.
     pub fn decode(content: &[u8]) -> Result<Lineage, FormatError> {
-        unseal(content)
-            .map(|lines| Lineage { origin: values(lines, "origin=").next(), topics: values(lines, "topic=").collect() })
+        let lines = unseal(content)?;
+        Ok(Lineage {
+            origin: values(lines, "origin=").next(),
+            topics: values(lines, "topic=").collect(),
+            cluster_id: values(lines, "cluster.id=").next(),
+        })
     }
 }
 

@@ -108,7 +108,9 @@ impl Printer {
 
         requests(node, page);
         sockets::print(node, &self.rates, now, page);
-        node.store.iter().for_each(|store| object_store::print(store, page));
+        let remote = node.broker.as_ref().and_then(|it| it.remote.as_ref());
+        let has_problem = remote.is_some_and(|it| it.problem().is_some());
+        node.store.iter().for_each(|store| object_store::print(store, has_problem, page));
         budgets::print(node, page);
         node.quotas.print(now, page);
         self.threads.print(now, page);

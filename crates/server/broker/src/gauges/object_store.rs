@@ -3,7 +3,7 @@
 use observe::Page;
 use store::Store;
 
-pub(super) fn print(store: &Store, page: &mut Page) {
+pub(super) fn print(store: &Store, has_problem: bool, page: &mut Page) {
     let stats = store.stats();
     let requests = [("put", stats.puts), ("get", stats.gets), ("list", stats.lists), ("delete", stats.deletes)];
     for (operation, count) in requests {
@@ -12,5 +12,5 @@ pub(super) fn print(store: &Store, page: &mut Page) {
     page.counter("vltava_store_bytes_total", &[("operation", "put")], stats.put_bytes);
     page.counter("vltava_store_bytes_total", &[("operation", "get")], stats.get_bytes);
     page.counter("vltava_store_errors_total", &[], stats.errors);
-    page.gauge("vltava_store_failing", &[], store.failure().is_some().into());
+    page.gauge("vltava_store_failing", &[], (has_problem || store.failure().is_some()).into());
 }

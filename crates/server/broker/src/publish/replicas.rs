@@ -280,6 +280,9 @@ impl ReplicaPublisher {
         };
         match &self.wal {
             Some(wal) => wal.lead_after_rebuild(partition, registration, image, Box::new(lead)),
+            None if object_storage::wal::needs_rebuild(partition, registration, image) => {
+                partition.become_follower(NO_NODE, registration.leader_epoch);
+            }
             None => lead(),
         }
     }

@@ -73,10 +73,13 @@ impl TopicConfig {
         };
         let mut options_of_log = log_options(&options, &producers, settings, &memory.for_topic(topic));
         let copied_retention = mirrors::defer_retention(image, topic, &mut options_of_log);
+        let mut remote = config::RemoteOptions::resolve(&set, |name| layers.value(name));
+        // A rehearsed restore uploads nothing, so its high watermarks must not wait for uploads.
+        remote.diskless = remote.diskless && !image.store_claim().is_some_and(|it| it.is_read_only);
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),
-            tier: TierRules::of(&options, config::RemoteOptions::resolve(&set, |name| layers.value(name))),
+            tier: TierRules::of(&options, remote),
             allows_unclean_election: options.unclean_leader_election_enable,
             copied_retention,
             mirrored: image.mirrored_topic(topic),

@@ -68,11 +68,18 @@ pub(crate) fn logs(node: &Node) -> Vec<Condition> {
     found
 }
 
-fn store(node: &Node, has_tiered: bool) -> Option<Condition> {
+fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
+    const NO_STORE: &str = "it has replicas of tiered topics, but no vltava.store.url";
     match &node.broker().remote {
         Some(remote) => {
-            remote.problem().or_else(|| remote.store.failure().map(Into::into)).map(|it| STORE_FAILING.because(it))
+            let problem = remote.problem().or_else(|| remote.store.failure().map(Into::into));
+            Vec::from_iter(problem.map(|it| STORE_FAILING.because(it)))
         }
-        None => has_tiered.then(|| STORE_FAILING.because("it has replicas of tiered topics, but no vltava.store.url")),
+        None if has_tiered => {
+            let claim = node.cluster.image().store_claim();
+            let wrong_url = claim.map(|it| object_storage::remote::wrong_url(&it, NO_STORE));
+            wrong_url.into_iter().chain([STORE_FAILING.because(NO_STORE)]).collect()
+        }
+        None => Vec::new(),
     }
 }

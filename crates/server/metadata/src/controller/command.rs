@@ -74,6 +74,8 @@ pub enum Command {
     ExpireDelegationToken(ChangeDelegationToken),
     /// Changes a mirror and its topics. The answer is `NoOp`.
     UpdateMirror(Box<wire::MirrorUpdate>),
+    /// Records the cluster's object store. The answer is `NoOp`.
+    RememberStore(Box<crate::image::StoreClaim>),
     /// The log shall move on, so that readers see that it lives.
     NoOp,
 }
@@ -197,6 +199,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         Command::RenewDelegationToken(it) => Answer::RenewDelegationToken(delegation_tokens::renew(draft, now, &it)),
         Command::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(delegation_tokens::expire(draft, now, &it)),
         Command::UpdateMirror(it) => Answer::NoOp(mirrors::update(draft, &it)),
+        Command::RememberStore(it) => Answer::NoOp(store_claim::remember(draft, &it)),
         Command::NoOp => {
             no_op::write(draft);
             Answer::NoOp(Ok(()))

@@ -50,6 +50,7 @@ mod register_broker;
 mod register_controller;
 mod scram_credentials;
 mod soft;
+mod store_claim;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;

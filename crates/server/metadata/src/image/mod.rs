@@ -17,6 +17,7 @@ mod nodes;
 pub mod quota;
 pub(crate) mod size;
 mod snapshot;
+mod store_claim;
 mod topic;
 mod unclean;
 
@@ -32,6 +33,7 @@ pub use config::{ConfigResource, Configs, DelegationToken, ResourceType, ScramCr
 pub use nodes::{Broker, ControllerNode, Endpoint, FeatureRange};
 pub use quota::{QuotaEntity, QuotaKey};
 pub use snapshot::feature_record;
+pub use store_claim::StoreClaim;
 pub(crate) use topic::NO_LEADER_CHANGE;
 pub use topic::{LeaderRecoveryState, Partition, Topic};
 

@@ -229,6 +229,18 @@ impl Remote {
         }
     }
 
+    /// The aborted transactions whose markers are in this piece, below `end`.
+    pub(crate) async fn aborted_in(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        end: Offset,
+    ) -> Result<AbortedList, RemoteError> {
+        let mut list = AbortedList::new(0..Offset::MAX);
+        self.layout(partition, piece, true).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+        Ok(list)
+    }
+
     /// The aborted transactions that overlap these offsets. Their markers may be in later segments, also local ones.
     pub async fn aborted(
         self: &Arc<Self>,
@@ -239,7 +251,9 @@ impl Remote {
     ) -> Result<AbortedList, RemoteError> {
         let (id, start, mut list) = (Tiered::of(partition).id(), offsets.start, AbortedList::new(offsets.clone()));
         let (covered, local_start) = (chain.covered_from(start), partition.local_start());
-        let (end, has_gap) = (covered.min(local_start.max(offsets.end)), covered < local_start);
+        // The local cleaner drops the index entries of transactions whose records are not on the disk.
+        let local_from = local_start.max(partition.log().gap_limits()?.known);
+        let (end, has_gap) = (covered.min(local_from.max(offsets.end)), covered < local_start);
         for piece in chain.within(start..end) {
             let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
             if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {

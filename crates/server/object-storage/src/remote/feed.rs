@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conditions::table::store::STORE_CATALOG_UNAVAILABLE;
 use metadata::ClusterImage;
-use observe::Seldom;
 use replicas::partition::{Isolation, ReadError, ReadRequest, Tiered, Waiter};
 use types::{Backoff, ErrorCode, NO_EPOCH, NO_NODE, NodeId, Offset, TimestampMs, Uuid};
 use wire::{FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request, list_offsets_response};
@@ -20,6 +20,8 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 const MAX_FETCH_BYTES: i32 = 1024 * 1024;
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// About 8 s of retries.
+const ROUTINE_FAILURES: u32 = 10;
 
 /// A partition of the topic, with its batches and its high watermark.
 type Fetched = (i32, Result<(Bytes, Offset), ErrorCode>);
@@ -62,8 +64,7 @@ impl Remote {
     }
 
     async fn read_from(&self, topic_id: Uuid, leader: NodeId, numbers: Vec<i32>) {
-        static LINE: Seldom = Seldom::new();
-        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut retry = self.logs.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
         loop {
             let is_loaded = numbers.iter().all(|&number| self.catalog.position(number).2);
             let wait = if is_loaded { MAX_WAIT } else { Duration::ZERO };
@@ -76,14 +77,14 @@ impl Remote {
                 failure = self.apply_fetched(fetched).await.err().or(failure);
             }
             let Some(code) = failure else {
-                backoff.reset();
+                retry.succeeded();
                 tokio::task::coop::consume_budget().await;
                 continue;
             };
-            if backoff.is_at_max() {
-                LINE.say(self.logs.clock.monotonic(), |_| tracing::warn!(leader, "{}", RemoteError::Catalog(code)));
-            }
-            tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
+            let condition = STORE_CATALOG_UNAVAILABLE.because(RemoteError::Catalog(code));
+            // A leader that has stopped is routine: the controller replaces it, which starts new readers.
+            let is_routine = code == ErrorCode::LeaderNotAvailable && retry.failures() < ROUTINE_FAILURES;
+            tasks::sleep(if is_routine { retry.expected() } else { retry.passing(condition) }).await;
         }
     }
 

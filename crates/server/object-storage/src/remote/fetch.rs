@@ -72,9 +72,16 @@ impl Fetches {
 
 impl RemoteReads for Remote {
     fn remote_end(&self, partition: &Partition) -> Offset {
-        // Compaction may have removed the tombstone of a value that is still on the disk.
-        let rewritten = || self.chain(partition).map_or_else(|_| partition.log().closed_end(), |it| it.rewritten_end());
-        partition.local_start().max(if partition.log().options().compact { rewritten() } else { 0 })
+        let log = partition.log();
+        if !log.options().compact || !log.has_remote_only_records() {
+            return partition.local_start();
+        }
+        // While the disk had the whole log, its cleaner may have removed tombstones whose values the store still has.
+        let purged = log.purged_offset().unwrap_or(0);
+        if purged <= partition.local_start() {
+            return partition.local_start();
+        }
+        self.tiered_end(partition).map_or(purged, |end| end.min(purged))
     }
 
     fn read(self: Arc<Self>, partition: &Partition, request: &ReadRequest) -> Result<RemoteRead, ErrorCode> {
@@ -137,6 +144,10 @@ impl Remote {
                 permit.take();
                 tasks::sleep(ERROR_DELAY).await;
                 remote.report(&partition, error);
+                let tier = Tiered::of(&partition).state();
+                if error.is_loss() && tier.missing.lock().replace(request.offset).is_none() {
+                    tier.changed.notify_one();
+                }
             }
             let (sender, taken) = oneshot::channel();
             remote.fetches.pending.lock().insert(key, Some((read.map_err(|error| error.code()), sender)));

@@ -13,15 +13,21 @@ mod cursor;
 mod feed;
 mod fetch;
 mod objects;
+mod owner;
 mod search;
 mod stats;
 
 pub use crate::catalog_topic::CATALOG_TOPIC;
 pub use cursor::Access;
 pub(crate) use cursor::Cursor;
+pub use owner::wrong_url;
+pub(crate) use owner::{claim_of, incarnations};
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use conditions::Condition;
+use conditions::table::store::{STORE_CATALOG_UNAVAILABLE, STORE_SEGMENT_LIMIT};
 use config::StoreConfig;
 use replicas::log_manager::LogManager;
 use replicas::partition::{Partition, RemoteReads, Tiered};
@@ -30,12 +36,13 @@ use replicas::topic_client::TopicClient;
 use storage::StorageError;
 use store::{Store, StoreError};
 use tasks::Group;
-use tiering::{Author, Chain, Owner};
-use tokio::time::Instant;
+use tiering::{Author, Chain};
 use types::{ErrorCode, LeaderEpoch, Offset, Str};
 
 /// The segments whose objects are checked at once. Each check downloads the indexes.
 const MAX_CHECKS: usize = 8;
+/// What a GiB of the memory budget allows.
+const SEGMENTS_PER_GIB: usize = 400_000;
 
 /// Why work on remote segments has failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -57,9 +64,18 @@ pub enum RemoteError {
     )]
     Reformatted,
     #[error(
-        "the object store lacks {0}; set the vltava.store.url under which the segments were written, the same on all \
-         brokers, or delete the tiered topics if their objects are lost"
+        "the object store names the cluster {owner} as its owner, so this cluster neither writes nor deletes there"
     )]
+    Taken { owner: String, own_incarnation: u64 },
+    #[error("the cluster uses the object store {0}, and this broker has another vltava.store.url")]
+    WrongUrl(String),
+    #[error(
+        "the object store lacks vltava/owner and the cluster's other objects, so this cluster does not write there"
+    )]
+    Lost { own_incarnation: u64 },
+    #[error("the controller has not recorded the cluster's object store yet ({0})")]
+    NotRecorded(ErrorCode),
+    #[error("the object store lacks {0}")]
     WrongStore(String),
     #[error(
         "__remote_log_metadata is unavailable ({0}); it needs enough live brokers for its replication factor and \
@@ -95,6 +111,20 @@ impl RemoteError {
         }
     }
 
+    /// Is an object missing or corrupt?
+    pub(crate) fn is_loss(&self) -> bool {
+        match self {
+            RemoteError::Store(error) => matches!(error.kind(), store::ErrorKind::NotFound | store::ErrorKind::Corrupt),
+            _ => matches!(self, RemoteError::Corrupt { .. } | RemoteError::Gap(_) | RemoteError::WrongStore(_)),
+        }
+    }
+
+    /// Does the store belong to another cluster, or is it the wrong one? The check of the owner raises these.
+    pub(crate) fn is_about_owner(&self) -> bool {
+        use RemoteError::{Foreign, Lost, Reformatted, Taken, WrongUrl};
+        matches!(self, Foreign(_) | Reformatted | Taken { .. } | WrongUrl(_) | Lost { .. })
+    }
+
     /// False if it passes by itself, or if the store has logged it.
     pub(crate) fn needs_log_line(&self) -> bool {
         match self {
@@ -118,10 +148,7 @@ pub struct Remote {
     pub stats: stats::Stats,
     cluster_id: Str,
     config: Option<StoreConfig>,
-    /// The last check of `vltava/owner`, and when it expires.
-    owner: tokio::sync::Mutex<Option<(Instant, Result<Owner, RemoteError>)>>,
-    /// Set once the store's lineage has admitted this cluster.
-    is_descendant: std::sync::atomic::AtomicBool,
+    ownership: owner::Ownership,
     checks: tokio::sync::Semaphore,
     cache: cache::Cache,
     fetches: fetch::Fetches,
@@ -141,8 +168,7 @@ impl Remote {
             catalog: Default::default(),
             stats: Default::default(),
             config: logs.settings.store(),
-            owner: Default::default(),
-            is_descendant: false.into(),
+            ownership: owner::Ownership::new(logs.conditions.raiser()),
             checks: tokio::sync::Semaphore::new(MAX_CHECKS),
             cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
             fetches: fetch::Fetches::new(cache_bytes / 6),
@@ -183,6 +209,34 @@ impl Remote {
     /// The first offset that awaits its upload; `None` while the catalog loads.
     pub fn tiered_end(&self, partition: &Partition) -> Option<Offset> {
         Some(self.chain(partition).ok()?.covered_from(partition.local_start()))
+    }
+
+    /// The same, but `None` while the catalog may list segments that were lost before the store was claimed.
+    pub(crate) fn stored_tiered_end(&self, partition: &Partition) -> Option<Offset> {
+        if self.unchecked_claim(partition).is_some() { None } else { self.tiered_end(partition) }
+    }
+
+    /// The owner, if it has claimed the store and this replica has not compared its segments with the store since.
+    pub(crate) fn unchecked_claim(&self, partition: &Partition) -> Option<tiering::Owner> {
+        let checked_in = || Tiered::of(partition).state().checked_in.load(Ordering::Relaxed);
+        self.last_owner().filter(|it| it.is_claimed && it.incarnation != checked_in())
+    }
+
+    /// The condition for an error that concerns the whole broker and has a remedy of its own.
+    pub(crate) fn condition_for(&self, error: &RemoteError) -> Option<Condition> {
+        match error {
+            RemoteError::Catalog(_) => Some(STORE_CATALOG_UNAVAILABLE.because(error)),
+            RemoteError::TooManySegments(limit) => {
+                let mut flags = format!("--set vltava.store.max.segments={}", (2 * limit).min(i32::MAX as usize));
+                let needed = (2 * limit * ((1 << 30) / SEGMENTS_PER_GIB)) as i64;
+                // The smallest budget allows more than this.
+                if *limit > SEGMENTS_PER_GIB / 32 && needed > self.logs.settings.get_long("vltava.memory.bytes") {
+                    flags += &format!(" --set vltava.memory.bytes={needed}");
+                }
+                Some(STORE_SEGMENT_LIMIT.because(error).with("flags", flags))
+            }
+            _ => None,
+        }
     }
 
     /// This broker as the writer of catalog records.

@@ -1,20 +1,15 @@
-//! The objects in the store: its owner, and the names, downloads and deletion of segments.
+//! The objects in the store: the names, downloads and deletion of segments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use storage::StartState;
-use store::ErrorKind;
 use tiering::{Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES};
-use tiering::{Lineage, Manifest, Owner, PartitionId, Sections, Segment, State};
+use tiering::{Manifest, PartitionId, Sections, Segment, State};
 use types::LeaderEpoch;
 
-use super::{CATALOG_TOPIC, Remote, RemoteError};
+use super::{Remote, RemoteError};
 
-/// All partitions share one check of the owner for this long.
-const OWNER_CHECK_LIFETIME: Duration = Duration::from_secs(1);
 /// Bytes can change on their way, so an object counts as corrupt only after this many downloads.
 const DOWNLOADS: usize = 3;
 /// The segments of one partition that are deleted, or whose manifests are read, at once.
@@ -34,90 +29,6 @@ pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
 }
 
 impl Remote {
-    /// Checks that the store belongs to this cluster. A store without an owner is claimed.
-    pub async fn owner(&self) -> Result<Owner, RemoteError> {
-        let (called, mut last) = (tasks::now(), self.owner.lock().await);
-        if let Some((_, result)) = last.as_ref().filter(|it| called < it.0) {
-            return result.clone();
-        }
-        let began = tasks::now();
-        let result = Box::pin(download(|| self.read_owner())).await;
-        match &result {
-            Err(error @ (RemoteError::Foreign(_) | RemoteError::Reformatted)) => {
-                self.note_problem(error);
-                if !self.stats.is_foreign.swap(true, Ordering::Relaxed) {
-                    tracing::error!("{error}");
-                }
-            }
-            Err(_) => {}
-            Ok(_) => self.stats.is_foreign.store(false, Ordering::Relaxed),
-        }
-        *last = Some((if result.is_ok() { began + OWNER_CHECK_LIFETIME } else { tasks::now() }, result.clone()));
-        result
-    }
-
-    async fn read_owner(&self) -> Result<Owner, RemoteError> {
-        self.logs.cluster.reached(0).await;
-        let content = self.read_or_claim(Owner::NAME, Owner::new(&self.cluster_id, 0).encode()).await?;
-        let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
-        if owner.cluster_id != self.cluster_id.as_str() {
-            return Err(RemoteError::Foreign(owner.cluster_id));
-        }
-        if !self.is_descendant.load(Ordering::Relaxed) {
-            self.check_lineage(&Lineage::name(owner.incarnation)).await?;
-            self.is_descendant.store(true, Ordering::Relaxed);
-        }
-        Ok(owner)
-    }
-
-    async fn check_lineage(&self, name: &str) -> Result<(), RemoteError> {
-        let cluster = &self.logs.cluster;
-        let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|it| (it.name.as_str(), it.id)));
-        let stored = Lineage::decode(&self.read_or_claim(name, own.encode()).await?)
-            .map_err(|error| RemoteError::corrupt(name, error))?;
-        if !stored.admits(own.origin, |id| cluster.image().topic_by_id(id).is_some()) {
-            return Err(RemoteError::Reformatted);
-        }
-        if own.origin.is_some() && own.origin != stored.origin {
-            self.store.put(name, own.encode()).await?;
-        }
-        Ok(())
-    }
-
-    /// Reads an object, which gets this content if it does not exist.
-    async fn read_or_claim(&self, name: &str, content: bytes::Bytes) -> Result<bytes::Bytes, RemoteError> {
-        match self.store.get(name, Owner::MAX_BYTES).await {
-            // The store was emptied or unmounted, with the backup and the WAL objects that this process relies on.
-            Err(error) if error.is_not_found() && self.is_descendant.load(Ordering::Relaxed) => {
-                let error = RemoteError::WrongStore(name.to_owned());
-                self.note_problem(&error);
-                return Err(error);
-            }
-            Err(error) if error.is_not_found() => self.check_has_segments().await?,
-            read => return Ok(read?),
-        }
-        match self.store.create(name, content).await {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
-            _ => Ok(self.store.get(name, Owner::MAX_BYTES).await?),
-        }
-    }
-
-    /// A mistyped URL looks like a new store, unless the catalog has segments.
-    async fn check_has_segments(&self) -> Result<(), RemoteError> {
-        if self.logs.cluster.image().topic(CATALOG_TOPIC).is_none() {
-            return Ok(());
-        }
-        self.catalog.wait_for(|| self.catalog.is_loaded()).await?;
-        let mut sample = None;
-        self.catalog.each(|_, partition| {
-            if sample.is_none() && self.logs.cluster.image().topic_by_id(partition.id.topic_id).is_some() {
-                sample = partition.finished().max_by_key(|it| it.end).map(|segment| (partition.id.clone(), segment));
-            }
-        });
-        let Some((partition, segment)) = sample else { return Ok(()) };
-        self.check_stored(&partition, &segment).await
-    }
-
     /// Checks that this broker finds a segment in its store.
     pub(crate) async fn check_stored(&self, partition: &PartitionId, segment: &Segment) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;

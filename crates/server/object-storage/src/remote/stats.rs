@@ -14,7 +14,7 @@ use super::{Remote, RemoteError};
 const PREFIX: &str = "kafka_server_brokertopicmetrics_remote";
 
 /// A problem that has not occurred for this long is over.
-const PROBLEM_LIFETIME: Duration = Duration::from_secs(30);
+const PROBLEM_LIFETIME: Duration = Duration::from_secs(7);
 
 /// Totals since the start of the process.
 #[derive(Debug, Default)]
@@ -51,11 +51,14 @@ impl Requests {
 impl Remote {
     /// The last recent error that needs an operator, apart from those that the store reports itself.
     pub fn problem(&self) -> Option<RemoteError> {
-        self.stats.problem.lock().clone().filter(|it| self.logs.clock.monotonic() < it.0).map(|it| it.1)
+        let recent = self.stats.problem.lock().clone().filter(|it| self.logs.clock.monotonic() < it.0);
+        self.ownership.problem.lock().clone().or(recent.map(|it| it.1))
     }
 
     pub(crate) fn note_problem(&self, error: &RemoteError) {
-        *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
+        if !error.is_about_owner() {
+            *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
+        }
     }
 
     pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {

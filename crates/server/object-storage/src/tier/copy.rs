@@ -14,6 +14,8 @@ use crate::remote::RemoteError;
 
 /// Limits the uploads to a store that keeps losing them.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+/// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
+const MAX_TIME_IN_WAL: Duration = Duration::from_secs(3_600);
 
 impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
@@ -55,6 +57,20 @@ impl Leader<'_> {
         Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
         self.remote.logs.partitions.store().uploads.stored.notify_one();
         Ok(true)
+    }
+
+    /// Rolls the active segment of a diskless topic after an hour, whatever its `segment.ms`.
+    pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
+        let log = self.partition.log().clone();
+        let base = log.closed_end();
+        self.in_wal_since.take_if(|it| it.0 != base);
+        if Diskless::of(self.partition).is_on() && self.partition.log_end() > base {
+            self.in_wal_since.get_or_insert((base, tasks::now()));
+        }
+        if self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + MAX_TIME_IN_WAL) {
+            self.remote.blocking(move || log.roll().map(drop)).await?;
+        }
+        Ok(false)
     }
 
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.

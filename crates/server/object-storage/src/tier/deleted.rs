@@ -7,19 +7,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::table::store::STORE_CLEANUP_FAILING;
 use tiering::{Event, PartitionId};
-use types::{NO_EPOCH, TimestampMs};
+use types::{Backoff, NO_EPOCH, TimestampMs};
 
 use crate::remote::{CATALOG_TOPIC, Remote, RemoteError};
 
 /// A record of Apache Kafka that is this much older than this process is taken to precede it.
 const MAX_CLOCK_SKEW_MS: TimestampMs = 24 * 3_600_000;
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
     let (cluster, started_ms, mut seen) = (&remote.logs.cluster, remote.logs.clock.now_ms(), BTreeSet::new());
+    let mut retry = remote.logs.conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
     loop {
-        cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some()).await;
+        cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some() && !remote.is_read_only()).await;
         // The offset first: the image is then at least as new.
         let (offset, image) = (cluster.published_offset(), Arc::clone(&cluster.image()));
         let (seen_before, mut deleted) = (std::mem::take(&mut seen), Vec::new());
@@ -34,16 +37,20 @@ pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
             deleted.extend((!exists && has_existed && is_led_here).then(|| partition.id.clone()));
         });
         drop(image);
+        let mut failure = None;
         for partition in deleted {
             match Box::pin(delete(&remote, &partition)).await {
                 Ok(()) => {
                     tracing::info!(directory = partition.directory(), "deleted the remote segments of a deleted topic")
                 }
-                Err(error) => {
-                    tracing::debug!(directory = partition.directory(), %error, "cannot delete remote segments")
-                }
+                Err(error) => failure = Some(error),
             }
         }
+        if let Some(error) = failure {
+            tasks::sleep(retry.passing(STORE_CLEANUP_FAILING.because(error))).await;
+            continue;
+        }
+        retry.succeeded();
         tasks::sleep(MIN_PAUSE).await;
         tasks::timeout(interval, cluster.reached(offset + 1)).await;
     }

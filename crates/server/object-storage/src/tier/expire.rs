@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use replicas::partition::Mirrored;
+use replicas::partition::{Mirrored, Tiered};
 use storage::Tiering;
 use tiering::{Chain, Event, PartitionCatalog};
 use types::{Offset, TimestampMs};
@@ -93,6 +93,7 @@ impl Leader<'_> {
         self.move_start(first.min(local_start)).await?;
         let Some(gap) = gap_in(&*self.chain()?) else { return Ok(true) };
         self.next_gap_search = tasks::now() + GAP_SEARCH_INTERVAL;
+        *Tiered::of(self.partition).state().missing.lock() = Some(gap);
         Err(RemoteError::Gap(gap))
     }
 }

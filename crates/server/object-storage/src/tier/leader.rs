@@ -39,6 +39,8 @@ pub(super) struct Leader<'m> {
     pub(super) next_gap_search: Instant,
     pub(super) next_repair: Instant,
     pub(super) next_compaction: Instant,
+    /// The base offset of the active segment, and since when it has had records in WAL objects.
+    pub(super) in_wal_since: Option<(Offset, Instant)>,
 }
 
 /// Everything in a segment's objects but the batches.
@@ -75,6 +77,7 @@ impl<'m> Leader<'m> {
             next_gap_search: now,
             next_repair: now,
             next_compaction: now,
+            in_wal_since: None,
         }
     }
 

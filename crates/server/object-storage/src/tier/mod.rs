@@ -2,7 +2,8 @@
 //!
 //! | Role | Work |
 //! |---|---|
-//! | every replica | deletes local segments that the store has (`local`) |
+//! | every replica | deletes local segments that the store has (`local`), reports lost objects (`missing`) |
+//! | every replica of a compacted topic | downloads what local retention should have kept (`download`) |
 //! | leader | copies closed segments (`copy`), applies retention (`expire`), compacts (`clean`) |
 //! | new leader | compares the catalog with the store (`reconcile`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
@@ -11,9 +12,11 @@
 mod clean;
 mod copy;
 mod deleted;
+mod download;
 mod expire;
 mod leader;
 mod local;
+mod missing;
 mod reconcile;
 pub mod start;
 
@@ -21,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use observe::Seldom;
+use conditions::table::store::TIERING_STALLED;
 use replicas::partition::{Partition, Tiered, Waiter};
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, oneshot};
@@ -32,9 +35,9 @@ use leader::Leader;
 
 /// A busy partition is checked this often for a segment to copy. It is also the first backoff after an error.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
-/// Errors are normal during a change of leader, so they are logged only after this many in a row.
-const UNLOGGED_FAILURES: u32 = 3;
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// Errors are normal during a change of leader, so they count as a problem only after this many in a row.
+const ROUTINE_FAILURES: u32 = 3;
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// What the tasks of all replicas share.
 struct Manager {
@@ -107,9 +110,10 @@ impl Manager {
     }
 
     async fn run(&self, partition: &Arc<Partition>) {
-        static LINE: Seldom = Seldom::new();
         let mut leader = None;
-        let mut backoff = Backoff::new(MIN_PAUSE, MAX_BACKOFF);
+        let conditions = &self.remote.logs.conditions;
+        let mut retry = conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
+        let lost = conditions.raiser();
         let waiter = Waiter::default();
         let marks = || {
             let (log, stable) = (partition.log(), partition.log().last_stable_offset());
@@ -128,25 +132,33 @@ impl Manager {
                     tasks::sleep(MIN_PAUSE).await;
                 }
             };
-            match Box::pin(self.round(partition, &mut leader)).await {
+            let result = Box::pin(self.round(partition, &mut leader)).await;
+            let has_loss = Box::pin(missing::check(&self.remote, partition, &lost)).await;
+            let interval = if has_loss { self.interval.min(MAX_BACKOFF) } else { self.interval };
+            match result {
                 Ok(has_more) => {
-                    backoff.reset();
+                    retry.succeeded();
                     tokio::select! {
                         biased;
                         () = has_changed => {}
                         () = Tiered::of(partition).state().changed.notified() => {}
-                        () = tasks::sleep(if has_more { Duration::from_millis(1) } else { self.interval }) => {}
+                        () = tasks::sleep(if has_more { Duration::from_millis(1) } else { interval }) => {}
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%partition, %error, "a round of tiered storage has failed");
-                    if backoff.failures() >= UNLOGGED_FAILURES && error.needs_log_line() {
+                    if retry.failures() >= ROUTINE_FAILURES && error.needs_log_line() {
                         self.remote.note_problem(&error);
-                        LINE.say(self.remote.logs.clock.monotonic(), |left_out| {
-                            tracing::warn!(%partition, %error, left_out, "tiered storage is behind; local segments stay");
-                        });
                     }
-                    tasks::sleep(backoff.next_delay(self.remote.logs.random.next_u64())).await;
+                    let stalled = TIERING_STALLED.because(&error).partition(partition.topic_name(), partition.number());
+                    let delay = match (self.remote.condition_for(&error), &error) {
+                        (Some(condition), RemoteError::TooManySegments(_)) => retry.lasting(condition),
+                        (Some(condition), _) => retry.passing(condition),
+                        (None, RemoteError::Gap(_) | RemoteError::Outdated) => retry.expected(),
+                        (None, error) if error.is_about_owner() => retry.expected(),
+                        (None, _) => retry.passing(stalled),
+                    };
+                    tasks::sleep(delay).await;
                 }
             }
         }
@@ -165,6 +177,9 @@ impl Manager {
             return Ok(false);
         }
         self.remote.catalog.loaded(partition.key()).await?;
+        if self.remote.is_read_only() {
+            return Ok(false);
+        }
         let epoch = partition.as_leader(|it| it.epoch());
         if leader.as_ref().map(|it| it.epoch) != epoch {
             // The image that elects this broker may also change the topic's settings, which the publisher applies later.
@@ -175,12 +190,15 @@ impl Manager {
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
         if let Some(leader) = leader {
+            Box::pin(leader.check_claim()).await?;
             steps.push(Box::pin(leader.reconcile()).await);
             steps.push(Box::pin(leader.close_gap()).await);
+            steps.push(Box::pin(leader.roll_if_old()).await);
             steps.push(Box::pin(leader.copy()).await);
             steps.push(Box::pin(leader.expire()).await);
             steps.push(Box::pin(leader.clean()).await);
         }
+        steps.push(Box::pin(download::run(&self.remote, partition)).await);
         // One kind of work that keeps failing must not slow down the others.
         if steps.iter().any(|step| matches!(step, Ok(true))) {
             return Ok(true);

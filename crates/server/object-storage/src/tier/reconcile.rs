@@ -1,10 +1,18 @@
 //! An unclean election of `__remote_log_metadata` can lose the records of a compaction. The catalog then has no gap, but
 //! lists deleted segments, and their replacements as unfinished or not at all. The leader finds these in the store.
+//!
+//! After `vltava store claim`, the leader also removes the segments from the catalog that the store has lost.
 
-use tiering::{Chain, Segment, State};
+use std::sync::atomic::Ordering;
+
+use replicas::partition::Tiered;
+use tiering::{Chain, Event, Segment, State};
 
 use super::leader::Leader;
 use crate::remote::RemoteError;
+
+/// The segments whose records share a batch.
+const MAX_SEGMENTS_IN_BATCH: usize = 256;
 
 impl Leader<'_> {
     fn is_reconciled(&self) -> bool {
@@ -33,9 +41,63 @@ impl Leader<'_> {
             stored.retain(|it| it.generation > 0 && it.end > chain.pieces()[0].start);
             self.check()?;
             remote.register(&self.id, &stored).await?;
+            let lost = missing.iter().rfind(|it| it.start < self.partition.local_start());
+            *Tiered::of(self.partition).state().missing.lock() = lost.map(|it| it.start);
         }
         self.reconciled_at = Some(resets);
         Ok(false)
+    }
+
+    /// Runs once for each claim. An empty object records that, so that a later loss is not accepted too.
+    pub(super) async fn check_claim(&mut self) -> Result<(), RemoteError> {
+        let remote = self.remote;
+        let Some(owner) = remote.unchecked_claim(self.partition) else { return Ok(()) };
+        if !self.partition.log().is_tiered() {
+            return Ok(());
+        }
+        let marker = format!("{}/checked-{}", self.id.directory(), owner.incarnation);
+        match remote.store.get(&marker, 0).await {
+            Err(error) if error.is_not_found() => {
+                self.drop_lost_segments(owner.accepts_loss).await?;
+                remote.store.put(&marker, Default::default()).await?;
+            }
+            read => drop(read?),
+        }
+        Tiered::of(self.partition).state().checked_in.store(owner.incarnation, Ordering::Relaxed);
+        remote.logs.partitions.store().uploads.log_start_moved.notify_one();
+        Ok(())
+    }
+
+    /// Those that are still on the disk are then copied again, and `close_gap` moves the log start past the others.
+    async fn drop_lost_segments(&mut self, accepts_loss: bool) -> Result<(), RemoteError> {
+        let remote = self.remote;
+        remote.catch_up(self.id.key()).await?;
+        self.reconciled_at = None;
+        self.reconcile().await?;
+        let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
+        let paths = remote.list_paths(&self.id).await?;
+        let mut lost = Vec::new();
+        for segment in segments.into_iter().filter(|it| accepts_loss || it.start >= self.partition.local_start()) {
+            // Aiven's plug-in can store a segment outside the partition's directory.
+            let is_lost = match &segment.location {
+                None => !paths.contains(&segment.path(&self.id)),
+                Some(_) => match remote.check_stored(&self.id, &segment).await {
+                    Err(error) if !error.is_loss() => return Err(error),
+                    checked => checked.is_err(),
+                },
+            };
+            lost.extend(is_lost.then_some((segment, Event::DeleteStarted)));
+        }
+        for some in lost.chunks(MAX_SEGMENTS_IN_BATCH) {
+            remote.owner().await?;
+            self.check()?;
+            remote.record(&self.id, self.epoch, some).await?;
+        }
+        if !lost.is_empty() {
+            tracing::warn!(partition = %self.partition, segments = lost.len(), "gave up remote segments that the store has lost");
+        }
+        self.next_gap_search = tasks::now();
+        Ok(())
     }
 
     /// Do other segments or the disk have the records of a replacement that the catalog lists as unfinished?

@@ -7,26 +7,37 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use conditions::table::store::BACKUP_BEHIND;
 use metadata::ClusterImage;
-use observe::Seldom;
 use replicas::checkpoint::Checkpoint;
 use replicas::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
-use tokio::sync::Mutex;
-use types::{Backoff, CONSUMER_OFFSETS, LeaderEpoch, Offset, canary};
+use tokio::sync::{Mutex, Notify};
+use tokio::time::Instant;
+use types::{CONSUMER_OFFSETS, LeaderEpoch, Offset, canary};
 
-use super::{Failure, OWNER_LEASE, RETRY_BACKOFF, Wal, first_active_broker, is_diskless, is_tiered, objects};
+use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, first_active_broker, is_diskless, is_tiered, objects};
 
 /// How long a controlled shutdown waits for the store.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Google Cloud Storage and others take one write of an object in a second.
+const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The leader epoch, the log end offset and the share groups of a partition of `__consumer_offsets`.
+type UploadedOffsets = (LeaderEpoch, Offset, Vec<groups::GroupRecord>);
 
 /// What this process has uploaded last. Each lock is held during the next upload.
 #[derive(Debug, Default)]
 pub(super) struct BackedUp {
     image: Mutex<Arc<ClusterImage>>,
-    /// The leader epoch and log end offset of each partition of `__consumer_offsets`.
-    offsets: Mutex<BTreeMap<i32, (LeaderEpoch, Offset)>>,
-    marks: Mutex<Option<Marks>>,
+    offsets: Mutex<BTreeMap<i32, UploadedOffsets>>,
+    /// With the object's name.
+    marks: Mutex<Option<(String, Marks)>>,
+    /// The bucket lacks the image.
+    image_is_lost: Notify,
+    /// The objects that were written in the last second, and when they may be written again.
+    recent: parking_lot::Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Wal {
@@ -34,31 +45,69 @@ impl Wal {
         self.logs.settings.get_bool("vltava.backup.enable")
     }
 
-    pub(super) fn succeeded(&self, result: Result<(), Failure>) -> bool {
-        let Err(error) = result else { return true };
-        self.counts.backup_failures.add(1);
-        // The store and the owner check log their own failures.
-        if matches!(error, Failure::Local(_)) && !self.background.token().is_cancelled() {
-            static LINE: Seldom = Seldom::new();
-            LINE.say(self.logs.clock.monotonic(), |_| tracing::warn!(%error, "cannot write the backup; retrying"));
+    /// Repeats a part of the backup until it succeeds.
+    pub(super) async fn until_written<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        part: &str,
+        write: impl Fn() -> F,
+    ) {
+        // Raised first, because a request can hang.
+        let raiser = self.logs.conditions.raiser();
+        raiser.raise(BACKUP_BEHIND.because("the store has not responded").key(part));
+        let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
+        while let Err(error) = write().await {
+            self.counts.backup_failures.add(1);
+            tasks::sleep(retry.passing(BACKUP_BEHIND.because(error).key(part))).await;
         }
-        false
+    }
+
+    /// Writes an object, at least a second after its last write. The caller holds the lock of that part of the backup.
+    pub(super) async fn put_backup(&self, name: &str, content: Bytes) -> Result<(), Failure> {
+        let allowed_at = self.backed_up.recent.lock().get(name).copied();
+        if let Some(at) = allowed_at {
+            tasks::sleep_until(at).await;
+        }
+        let result = self.store.put(name, content).await;
+        let now = tasks::now();
+        let mut recent = self.backed_up.recent.lock();
+        recent.retain(|_, at| *at > now);
+        recent.insert(name.to_owned(), now + MIN_WRITE_INTERVAL);
+        Ok(result?)
+    }
+
+    /// Writes the metadata again, although it is unchanged.
+    pub(super) async fn renew_metadata(&self) {
+        *self.backed_up.image.lock().await = Arc::default();
+        self.uploads().needs_backup.notify_one();
+        self.backed_up.image_is_lost.notify_one();
+    }
+
+    /// Writes the offsets of these partitions of `__consumer_offsets` again.
+    pub(super) async fn renew_offsets(&self, is_lost: impl Fn(i32) -> bool) {
+        self.backed_up.offsets.lock().await.retain(|number, _| !is_lost(*number));
+        self.until_written("offsets", || self.back_up_offsets()).await;
+    }
+
+    /// Compares the marks with their object again.
+    pub(super) async fn renew_marks(&self) {
+        *self.backed_up.marks.lock().await = None;
+        self.uploads().log_start_moved.notify_one();
     }
 
     pub(super) async fn keep_metadata_backed_up(self: Arc<Self>) {
         let (cluster, interval) = (&self.logs.cluster, self.interval("vltava.backup.metadata.interval.ms"));
-        let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
         loop {
             let offset = cluster.published_offset();
-            if !self.succeeded(self.back_up_metadata().await) {
-                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
-                continue;
-            }
+            self.until_written("metadata", || self.back_up_metadata()).await;
             // A partition becomes diskless before the image that says so is published.
             if !self.logs.partitions.all().iter().any(|it| Diskless::of(it).awaits_backup()) {
                 tasks::timeout(interval, self.uploads().needs_backup.notified()).await;
             }
-            cluster.reached(offset + 1).await;
+            tokio::select! {
+                biased;
+                () = cluster.reached(offset + 1) => {}
+                () = self.backed_up.image_is_lost.notified() => {}
+            }
         }
     }
 
@@ -72,6 +121,7 @@ impl Wal {
             return Ok(());
         }
         let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
+        self.mark_deleted_topics(&uploaded, &image).await?;
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
             let (now_ms, snapshot) = (self.logs.clock.now_ms(), image.clone());
             let encode = move || {
@@ -79,7 +129,7 @@ impl Wal {
                     Checkpoint { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
-            self.store.put(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
+            self.put_backup(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
             self.note_backup(|it| it.metadata_offset = Some(offset));
         }
         *uploaded = image;
@@ -91,9 +141,10 @@ impl Wal {
     }
 
     pub(super) async fn keep_offsets_backed_up(self: Arc<Self>) {
+        let mut share_partitions = 0;
         loop {
-            tasks::sleep(self.interval("vltava.backup.offsets.interval.ms")).await;
-            self.succeeded(self.back_up_offsets().await);
+            self.next_offsets_backup(self.interval("vltava.backup.offsets.interval.ms"), &mut share_partitions).await;
+            self.until_written("offsets", || self.back_up_offsets()).await;
         }
     }
 
@@ -105,12 +156,9 @@ impl Wal {
             // A partition becomes tiered before the image that says so is published.
             self.logs.cluster.reached(self.logs.cluster.applying_offset()).await;
             let waiting = std::mem::take(&mut *uploads.awaiting_marks.lock());
-            let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
-            while !self.succeeded(self.back_up_marks().await) {
-                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
-            }
+            self.until_written("marks", || self.back_up_marks()).await;
             waiting.into_iter().for_each(|it| _ = it.send(()));
-            tasks::sleep(RETRY_BACKOFF).await;
+            tasks::sleep(MIN_WRITE_INTERVAL / 4).await;
         }
     }
 
@@ -119,19 +167,24 @@ impl Wal {
         let topic = self.logs.partitions.topic(CONSUMER_OFFSETS).filter(|_| self.has_backup());
         for partition in topic.map(|it| it.partitions()).unwrap_or_default() {
             let (number, epoch, end) = (partition.number(), partition.leader_epoch(), partition.log_end());
-            if end == 0 || !partition.is_leader() || uploaded.get(&number) == Some(&(epoch, end)) {
+            if end == 0 || !partition.is_leader() {
+                continue;
+            }
+            let Some(shares) = Box::pin(self.share_records(number)).await? else { continue };
+            let current = (epoch, end, shares.clone());
+            if uploaded.get(&number) == Some(&current) {
                 continue;
             }
             let (groups, now_ms) = (self.groups.clone(), self.logs.clock.now_ms());
             let encode = move || {
-                let records = groups.offset_records(number);
+                let records = groups.offset_records(number).map(|offsets| [offsets, shares].concat());
                 records.map(|it| objects::encode_offsets(&it, epoch, now_ms)).transpose().map_err(Failure::Local)
             };
             let Some(content) = self.blocking(encode).await? else { continue };
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
-            self.store.put(&objects::version(&directory, epoch.into()), content).await?;
+            self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
             self.note_backup(|it| _ = it.offsets.insert(number, epoch));
-            if uploaded.insert(number, (epoch, end)).is_none_or(|before| before.0 != epoch) {
+            if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
                 objects::prune(&self.store, &directory).await?;
             }
         }
@@ -140,7 +193,7 @@ impl Wal {
 
     fn mark_of(&self, partition: &Arc<Partition>) -> Option<Mark> {
         let (leader_epoch, epoch_start) = partition.as_leader(|it| (it.epoch(), it.start()))?;
-        let (log_start, tiered_end) = (partition.log_start(), self.remote.tiered_end(partition)?);
+        let (log_start, tiered_end) = (partition.log_start(), self.remote.stored_tiered_end(partition)?);
         partition.check_leader(leader_epoch).ok()?;
         Diskless::of(partition).update(|state, _| state.note_tiered_end(tiered_end));
         Some(Mark { leader_epoch, epoch_start, log_start, tiered_end })
@@ -150,25 +203,30 @@ impl Wal {
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
         let name = objects::marks(self.incarnation(Duration::MAX).await?, self.logs.node);
-        if uploaded.is_none() {
-            *uploaded = Some(objects::read_marks(&self.store, &name).await?.unwrap_or_default());
-        }
-        let (mut marks, image) = (uploaded.clone().unwrap_or_default(), self.logs.cluster.announced().1);
+        let stored = match uploaded.clone().filter(|it| it.0 == name) {
+            Some((_, marks)) => marks,
+            None => objects::read_marks(&self.store, &name).await?.unwrap_or_default(),
+        };
+        let mut marks = stored.clone();
+        let image = self.logs.cluster.announced().1;
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
             marks.extend(self.mark_of(partition).map(|mark| (partition.key(), mark)));
         }
         marks.retain(|key, _| is_tiered(&image, *key));
-        if uploaded.as_ref() != Some(&marks) {
+        if marks != stored {
             self.incarnation(OWNER_LEASE).await?;
-            self.store.put(&name, encode_marks(&marks)).await?;
+            self.put_backup(&name, encode_marks(&marks)).await?;
             self.note_backup(|it| it.has_marks = true);
-            *uploaded = Some(marks);
         }
+        *uploaded = Some((name, marks));
         Ok(())
     }
 
     /// Brings the bucket up to date before a controlled shutdown.
     pub async fn flush(&self) {
+        if self.remote.is_read_only() {
+            return;
+        }
         let mut behind: Vec<_> = self.logs.partitions.all().into_iter().map(|it| (it.log_end(), it)).collect();
         let records = async {
             loop {

@@ -8,20 +8,30 @@
 //! ```
 
 mod backup;
+mod claim;
+mod cleanup;
 mod objects;
+mod orphans;
 mod rebuild;
 mod receipts;
 mod restore;
 mod segments;
+mod share_groups;
+mod state_topics;
 mod survey;
 mod sweeper;
+mod takeover;
 mod unmarked;
 mod uploader;
+mod watch;
 
+pub use claim::{Claim, ClaimError, Claimed, dismiss_loss, owning_cluster};
+pub use orphans::{Orphan, orphans};
+pub use rebuild::needs_rebuild;
 pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use config::{DirectMode, RemoteOptions};
@@ -31,20 +41,22 @@ use parking_lot::Mutex;
 use replicas::fetchers::Downloads;
 use replicas::live_config::{LiveConfig, is_enabled, set_for};
 use replicas::log_manager::LogManager;
-use replicas::partition::{AppendError, Diskless, Partition, Uploads};
+use replicas::partition::{AppendError, Diskless, Partition, Tiered, Uploads};
 use runtime::Disk;
 use store::{Store, StoreError};
 use tasks::Group;
 use tiering::wal::Key;
 use tokio::time::Instant;
-use types::{NodeId, Str};
+use types::{Backoff, NodeId, Str};
 
 use crate::remote::{Remote, RemoteError};
 
 /// A check of the bucket's owner counts for this long. A restore waits longer before it reads the bucket.
 const OWNER_LEASE: Duration = Duration::from_secs(3);
-/// The pause after a failed request.
-const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The pauses after failed requests on which writes wait.
+const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
+/// The pauses after failed requests in the background.
+const BACKGROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
 /// The size of a test object. It takes several packets on any network.
 const PROBE_BYTES: usize = 32 << 10;
 /// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself. So the
@@ -68,6 +80,16 @@ enum Failure {
 pub trait CommittedOffsets: std::fmt::Debug + Send + Sync {
     /// The committed offsets in one partition of `__consumer_offsets`, if its coordinator is here and loaded.
     fn offset_records(&self, partition: i32) -> Option<Vec<groups::GroupRecord>>;
+
+    /// The share groups in that partition, under the same condition.
+    fn share_groups(&self, partition: i32) -> Option<Vec<(Str, groups::ShareGroup)>>;
+
+    /// Reads a share group's start offsets from the share coordinators.
+    fn start_offsets<'a>(
+        &'a self,
+        id: &'a Str,
+        group: &'a groups::ShareGroup,
+    ) -> tasks::BoxFuture<'a, Result<share_groups::StartOffsets, types::ErrorCode>>;
 }
 
 /// The diskless topics and the backup of one broker.
@@ -83,11 +105,15 @@ pub struct Wal {
     rebuilds: rebuild::Rebuilds,
     backed_up: backup::BackedUp,
     receipt: receipts::OwnReceipt,
+    watched: watch::Watched,
+    /// The bucket may have objects of deleted topics, or backups of earlier incarnations.
+    needs_cleanup: AtomicBool,
     counts: Counts,
 }
 
 #[derive(Debug, Default)]
 struct Counts {
+    probes: AtomicUsize,
     started: Counter,
     /// The uploads in flight whose PUT has failed repeatedly.
     failing: AtomicUsize,
@@ -117,6 +143,8 @@ impl Wal {
             owner: Mutex::default(),
             backed_up: backup::BackedUp::default(),
             receipt: receipts::OwnReceipt::default(),
+            watched: watch::Watched::default(),
+            needs_cleanup: true.into(),
             counts: Counts::default(),
             remote,
             groups,
@@ -126,13 +154,19 @@ impl Wal {
 
     /// Starts the tasks of a broker that has joined its cluster.
     pub fn start(self: &Arc<Wal>) {
+        self.background.spawn(self.clone().keep_rebuilding());
+        self.background.spawn(self.clone().keep_owner_checked());
+        if self.remote.is_read_only() {
+            return;
+        }
         uploader::start(self);
+        watch::start(self);
         self.background.spawn(self.clone().keep_metadata_backed_up());
         self.background.spawn(self.clone().keep_offsets_backed_up());
+        self.background.spawn(self.clone().watch_state_topics());
         self.background.spawn(self.clone().keep_marks_backed_up());
         self.background.spawn(self.clone().keep_receipt_written());
         self.background.spawn(self.clone().keep_sweeping());
-        self.background.spawn(self.clone().keep_rebuilding());
     }
 
     /// Does an acknowledgement for this topic promise that its records are in the bucket?
@@ -162,9 +196,14 @@ impl Wal {
     /// has content, and for diskless topics it lies among the WAL objects.
     pub async fn can_write(&self, is_diskless: bool) -> bool {
         let Ok(incarnation) = self.incarnation(OWNER_LEASE).await else { return false };
+        if self.remote.is_read_only() {
+            return true;
+        }
+        // Tests are a second apart, and some stores limit the writes of one object.
+        let suffix = ["", "-2"][self.counts.probes.fetch_add(1, Ordering::Relaxed) % 2];
         let name = match is_diskless {
-            true => format!("{}/{}/probe", objects::wal(incarnation), self.logs.node),
-            false => format!("vltava/probes/{}", self.logs.node),
+            true => format!("{}/{}/probe{suffix}", objects::wal(incarnation), self.logs.node),
+            false => format!("vltava/probes/{}{suffix}", self.logs.node),
         };
         let is_written = self.store.put(&name, vec![0; PROBE_BYTES].into()).await.is_ok();
         if is_written && is_diskless {
@@ -189,9 +228,35 @@ impl Wal {
         if let Some((incarnation, _)) = known.filter(|(_, at)| began.saturating_duration_since(*at) < max_age) {
             return Ok(incarnation);
         }
-        let incarnation = self.remote.owner().await?.incarnation;
-        *self.owner.lock() = Some((incarnation, began));
-        Ok(incarnation)
+        let owner = self.remote.owner().await?;
+        let mut known = self.owner.lock();
+        let before = known.map(|it| it.0);
+        if before > Some(owner.incarnation) {
+            return Err(RemoteError::Outdated);
+        }
+        // Under the lock, so that no upload is acknowledged in the new incarnation before this.
+        if owner.is_claimed && before != Some(owner.incarnation) {
+            self.adopt_claim(before.is_some());
+        }
+        *known = Some((owner.incarnation, began));
+        Ok(owner.incarnation)
+    }
+
+    /// The store was claimed, so nothing is known about what it holds.
+    fn adopt_claim(&self, has_uploaded: bool) {
+        for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
+            Tiered::of(partition).state().changed.notify_one();
+            if has_uploaded {
+                let bytes = partition.log().size();
+                Diskless::of(partition).update(|state, log| state.forget_uploads(log, bytes));
+            }
+        }
+        if has_uploaded {
+            self.receipt.forget_backups();
+            self.uploads().stored_logs.lock().clear();
+            self.needs_cleanup.store(true, Ordering::Relaxed);
+            self.watched.is_claimed.notify_one();
+        }
     }
 
     /// Runs work that waits for the disk or takes long.

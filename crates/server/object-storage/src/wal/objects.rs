@@ -4,9 +4,12 @@
 //!  <incarnation>/wal/<broker>/<broker epoch>-<sequence>   a WAL object
 //!  <incarnation>/metadata/<offset>                        a KRaft snapshot; 0 is the one that a restore has made
 //!  <incarnation>/offsets/<partition>/<leader epoch>       a record batch with the offsets of one group coordinator
+//!  <incarnation>/challenge                                empty; a running owner deletes it within a second
 //!  marks/<incarnation>-<broker>                           log start and tiered offsets
 //!  receipts/<incarnation>-<broker>                        what the broker has written; broker -1 is the restore
 //!  keep/<topic id>/<partition>/<leader epoch>             empty; WAL objects of earlier epochs are not deleted
+//!  deleted/<topic>-<topic id>                             empty; the topic was deleted, and its objects may remain
+//!  abandoned/<name>                                       an object of an incarnation that nothing continues
 //! ```
 
 use std::fmt::Display;
@@ -17,10 +20,12 @@ use groups::GroupRecord;
 use replicas::fetchers::Downloads;
 use store::{ErrorKind, Store, StoreError};
 use tiering::wal::{Directory, Key, Marks, ObjectId, Reference, WalError, decode_marks};
-use types::{LeaderEpoch, NodeId, TimestampMs};
+use types::{LeaderEpoch, NodeId, TimestampMs, Uuid};
 
-const MARKS: &str = "vltava/marks";
-const KEEP: &str = "vltava/keep";
+pub(super) const MARKS: &str = "vltava/marks";
+pub(super) const KEEP: &str = "vltava/keep";
+pub(super) const DELETED: &str = "vltava/deleted";
+pub(super) const ABANDONED: &str = "vltava/abandoned";
 pub(super) const MAX_BACKUP_BYTES: u64 = 1 << 30;
 pub(super) const MAX_REQUESTS_IN_FLIGHT: usize = 32;
 /// An object counts as corrupt, and a store as unavailable, after this many reads.
@@ -28,6 +33,7 @@ pub(super) const READ_ATTEMPTS: u32 = 6;
 /// The first read of a directory takes this many bytes, which hold about 400 sections.
 const TAIL_BYTES: u64 = 32 << 10;
 const MAX_DIRECTORY_BYTES: usize = 4 << 20;
+const UUID_CHARACTERS: usize = 22;
 
 pub(super) fn metadata(incarnation: u64) -> String {
     format!("vltava/{incarnation}/metadata")
@@ -39,6 +45,28 @@ pub(super) fn offsets(incarnation: u64, partition: i32) -> String {
 
 pub(super) fn marks(incarnation: u64, broker: NodeId) -> String {
     format!("{MARKS}/{incarnation}-{broker}")
+}
+
+pub(super) fn challenge(incarnation: u64) -> String {
+    format!("vltava/{incarnation}/challenge")
+}
+
+/// The incarnation in the name of a marks object or a receipt.
+pub(super) fn incarnation_in(name: &str) -> Option<u64> {
+    name.rsplit('/').next()?.split_once('-')?.0.parse().ok()
+}
+
+/// The id in `<topic>-<topic id>`. Both parts can contain a hyphen.
+pub(super) fn topic_id_in(directory: &str) -> Option<Uuid> {
+    directory.get(directory.len().checked_sub(UUID_CHARACTERS + 1)?..)?.strip_prefix('-')?.parse().ok()
+}
+
+/// The directories with the backups of an incarnation.
+pub(super) async fn backup_directories(store: &Store, incarnation: u64) -> Result<Vec<String>, StoreError> {
+    let directory = format!("vltava/{incarnation}");
+    let mut all = retried(|| store.list_directories(&directory)).await?;
+    all.retain(|it| *it != wal(incarnation));
+    Ok(all)
 }
 
 /// Versions sort by their names, so a late PUT never replaces a newer backup.
@@ -152,10 +180,13 @@ pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Option<Marks
     if_readable(read(store, name, MAX_BACKUP_BYTES, |it| decode_marks(it)).await)
 }
 
-/// The latest marks among those of all brokers, and the names of the corrupt objects.
-pub(super) async fn read_all_marks(store: &Store) -> Result<(Marks, Vec<String>), StoreError> {
+/// The latest marks of all brokers up to this incarnation, and the names of the corrupt objects.
+pub(super) async fn read_all_marks(store: &Store, latest: u64) -> Result<(Marks, Vec<String>), StoreError> {
     let (mut all, mut unreadable) = (Marks::new(), Vec::new());
     for object in retried(|| store.list(MARKS)).await? {
+        if incarnation_in(&object.name) > Some(latest) {
+            continue;
+        }
         let marks = read_marks(store, &object.name).await?;
         unreadable.extend(marks.is_none().then_some(object.name));
         for (key, mark) in marks.unwrap_or_default() {

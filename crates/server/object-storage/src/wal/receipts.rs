@@ -13,7 +13,7 @@ use types::NodeId;
 use super::objects::{self, MAX_BACKUP_BYTES};
 use super::{Failure, OWNER_LEASE, Wal, is_tiered};
 
-const DIRECTORY: &str = "vltava/receipts";
+pub(super) const DIRECTORY: &str = "vltava/receipts";
 /// A receipt is written when the uploads pause for this long, or after [`MAX_DELAY`].
 const PAUSE: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(10);
@@ -35,14 +35,15 @@ pub(super) struct Receipts {
 }
 
 impl Receipts {
-    pub(super) async fn read(store: &Store) -> Result<Receipts, StoreError> {
+    /// Reads those up to this incarnation.
+    pub(super) async fn read(store: &Store, latest: u64) -> Result<Receipts, StoreError> {
         let parse = |name: &str| -> Option<(u64, NodeId)> {
             let (incarnation, broker) = name.rsplit('/').next()?.split_once('-')?;
             incarnation.parse().ok().zip(broker.parse().ok())
         };
         let mut found = Receipts::default();
         for object in objects::retried(|| store.list(DIRECTORY)).await? {
-            let Some((incarnation, broker)) = parse(&object.name) else { continue };
+            let Some((incarnation, broker)) = parse(&object.name).filter(|it| it.0 <= latest) else { continue };
             match read(store, &object.name).await? {
                 Some(receipt) => found.all.push((incarnation, broker, receipt)),
                 None => found.corrupt.push((incarnation, object.name)),
@@ -61,8 +62,18 @@ impl Receipts {
 pub(super) struct OwnReceipt {
     /// The backups of this process.
     backups: Mutex<Receipt>,
-    /// The lock is held during the next upload.
-    uploaded: tokio::sync::Mutex<Option<Receipt>>,
+    /// With the object's name. The lock is held during the next upload.
+    uploaded: tokio::sync::Mutex<Option<(String, Receipt)>>,
+}
+
+impl OwnReceipt {
+    pub(super) fn backups(&self) -> Receipt {
+        self.backups.lock().clone()
+    }
+
+    pub(super) fn forget_backups(&self) {
+        *self.backups.lock() = Receipt::default();
+    }
 }
 
 impl Wal {
@@ -78,39 +89,45 @@ impl Wal {
             stored.notified().await;
             tasks::timeout(MAX_DELAY, async { while tasks::timeout(PAUSE, stored.notified()).await.is_some() {} })
                 .await;
-            if !self.succeeded(self.write_receipt().await) {
-                stored.notify_one();
-            }
+            self.until_written("receipt", || self.write_receipt()).await;
         }
+    }
+
+    /// Compares the receipt with its object again.
+    pub(super) async fn renew_receipt(&self) {
+        *self.receipt.uploaded.lock().await = None;
+        self.uploads().stored.notify_one();
     }
 
     /// It keeps the entries of earlier processes and leader epochs, because no successor may have replaced them.
     pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
         let mut uploaded = self.receipt.uploaded.lock().await;
         let name = name(self.incarnation(Duration::MAX).await?, self.logs.node);
-        if uploaded.is_none() {
-            *uploaded = Some(read(&self.store, &name).await?.unwrap_or_default());
-        }
+        let stored = match uploaded.clone().filter(|it| it.0 == name) {
+            Some((_, receipt)) => receipt,
+            None => read(&self.store, &name).await?.unwrap_or_default(),
+        };
         let now_ms = self.logs.clock.now_ms();
-        let (mut receipt, backups) = (uploaded.clone().unwrap_or_default(), self.receipt.backups.lock().clone());
+        let mut receipt = stored.clone();
+        let backups = self.receipt.backups();
         receipt.metadata_offset = receipt.metadata_offset.max(backups.metadata_offset);
         receipt.has_marks |= backups.has_marks;
         receipt.offsets.extend(backups.offsets);
         for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
             if let Some(epoch) = partition.as_leader(|it| it.epoch()) {
-                Diskless::of(partition).note_stored(epoch, self.remote.tiered_end(partition));
+                Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
             }
         }
         let (image, logs) = (self.logs.cluster.announced().1, &self.uploads().stored_logs);
         logs.lock().retain(|key, _| is_tiered(&image, *key));
         receipt.logs.extend(logs.lock().iter());
         receipt.logs.retain(|key, _| is_tiered(&image, *key));
-        if uploaded.as_ref() != Some(&receipt) {
+        if receipt != stored {
             receipt.time_ms = Some(now_ms);
             self.incarnation(OWNER_LEASE).await?;
-            self.store.put(&name, receipt.encode()).await?;
-            *uploaded = Some(receipt);
+            self.put_backup(&name, receipt.encode()).await?;
         }
+        *uploaded = Some((name, receipt));
         Ok(())
     }
 }

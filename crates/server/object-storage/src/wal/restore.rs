@@ -2,16 +2,18 @@
 //!
 //! The first node takes the bucket over, waits until the old cluster must have noticed, and stores the new cluster's
 //! initial metadata and offsets. Further nodes read those. The records stay in the bucket until leaders rebuild.
+//!
+//! A rehearsal only reads the bucket. Its metadata tells the brokers to do the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use config::Settings;
 use groups::GroupRecord;
 use metadata::ClusterImage;
 use metadata::controller::RESTORED_EPOCH_STEP;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use metadata::image::StoreClaim;
 use records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use replicas::checkpoint::Checkpoint;
 use replicas::fetchers::Downloads;
@@ -27,12 +29,11 @@ use super::objects::{self, MAX_BACKUP_BYTES};
 use super::receipts::{self, Receipts};
 use super::segments::{self, Filler};
 use super::survey::survey;
+use super::takeover::{self, CHALLENGE_WAIT, Owners, TAKEOVER_WAIT};
 use super::unmarked::Unmarked;
-use super::{OWNER_LEASE, RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
-use crate::remote::CATALOG_TOPIC;
+use super::{RESTORED_PRODUCER_IDS, first_own_producer_id, is_diskless, is_tiered};
+use crate::remote::{CATALOG_TOPIC, claim_of};
 
-/// After this time, a cluster that has lost the bucket acknowledges no more records of mode `never`.
-const TAKEOVER_WAIT: Duration = OWNER_LEASE.saturating_add(Duration::from_secs(2));
 /// Limits the time that a restore of a large bucket takes.
 const DEFAULT_VERIFY_BYTES: u64 = 16 << 30;
 const SURVEY_BYTES: usize = 256 << 20;
@@ -52,6 +53,10 @@ pub struct Restore {
     pub accept_loss: bool,
     /// The most bytes of remote segments that are downloaded and checked. The default is 16 GiB.
     pub verify_bytes: Option<u64>,
+    /// Take the bucket although its owner still runs.
+    pub take_over: bool,
+    /// Rehearse: format a cluster that only reads the bucket, and leave the bucket to its owner.
+    pub read_only: bool,
 }
 
 /// What the bucket holds.
@@ -64,6 +69,10 @@ pub struct Restored {
     pub partitions: Vec<RestoredPartition>,
     /// The number of committed group offsets.
     pub group_offsets: usize,
+    /// The number of start offsets of share groups.
+    pub share_offsets: usize,
+    /// The state that does not return, each with its effect on applications.
+    pub not_carried: Vec<String>,
     /// The brokers that hold replicas in the new cluster.
     pub brokers: BTreeSet<NodeId>,
     /// What is corrupt or missing, beside the gaps.
@@ -74,6 +83,10 @@ pub struct Restored {
     pub verified_until_ms: BTreeMap<NodeId, Option<TimestampMs>>,
     /// The node's directories were formatted.
     pub is_formatted: bool,
+    /// The restored cluster already runs, so the node only joins it.
+    pub joins: bool,
+    /// The topics that get fewer replicas than they had, with their old and their new replication factor.
+    pub fewer_replicas: BTreeMap<String, (usize, usize)>,
 }
 
 /// What the bucket holds of one partition.
@@ -117,6 +130,12 @@ pub enum RestoreError {
         "cluster {0} has already run on this bucket; choose a new cluster id, or use `vltava format` to add a node to that cluster"
     )]
     UsedClusterId(String),
+    /// The bucket's owner still runs.
+    #[error(
+        "cluster {0} is running on this bucket, and a restore would stop its diskless topics and its backup; rehearse with \
+         --read-only, stop that cluster, or add --take-over"
+    )]
+    Running(String),
     /// Two restores ran at once.
     #[error("a restore with cluster id {0} has taken the bucket over; use one cluster id on all nodes")]
     Overtaken(String),
@@ -130,6 +149,8 @@ struct Backup {
     incarnation: u64,
     /// A later incarnation that has no metadata can still have records.
     latest_incarnation: u64,
+    /// The objects of that incarnation before the backup was read.
+    listed: Vec<String>,
     metadata_offset: Offset,
     image: ClusterImage,
     /// Partitions that have records in the bucket and are newer than the image.
@@ -160,6 +181,10 @@ impl Restore {
             }
         }
         let (mut report, format) = self.prepare(store, clock.now_ms()).await?;
+        // The only voter would start a second cluster with the same id.
+        if report.joins && (self.format.standalone || settings.is_controller() && settings.quorum_voters().len() == 1) {
+            return Err(RestoreError::UsedClusterId(self.format.cluster_id.clone()));
+        }
         report.is_formatted = format.map(|it| it.run(disk, settings, clock)).transpose()?.is_some();
         Ok(report)
     }
@@ -170,67 +195,221 @@ impl Restore {
         store: &Store,
         now_ms: TimestampMs,
     ) -> Result<(Restored, Option<Format>), RestoreError> {
-        let (owner, cluster_id) = (read_owner(store).await?, &self.format.cluster_id);
-        let incarnation = owner.incarnation + u64::from(owner.cluster_id != *cluster_id);
-        let directory = objects::metadata(incarnation);
-        let initial = objects::version(&directory, 0);
-        if !self.dry_run
-            && (incarnation == 0 || objects::newest(store, &directory).await?.is_some_and(|it| it != initial))
-        {
-            return Err(RestoreError::UsedClusterId(cluster_id.clone()));
+        loop {
+            if let Some(prepared) = self.try_prepare(store, now_ms).await? {
+                return Ok(prepared);
+            }
         }
-        let previous = format!("vltava/{}", owner.incarnation);
-        let (listed, mut backup) = (store.list(&previous).await?, Backup::open(store, owner.incarnation).await?);
-        let is_prepared = backup.incarnation == incarnation && !self.dry_run;
-        if !is_prepared {
+    }
+
+    /// Returns `None` if another node has changed the bucket meanwhile.
+    async fn try_prepare(
+        &self,
+        store: &Store,
+        now_ms: TimestampMs,
+    ) -> Result<Option<(Restored, Option<Format>)>, RestoreError> {
+        let cluster_id = &self.format.cluster_id;
+        let owners = Owners::read(store).await?.ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
+        if self.dry_run || self.read_only {
+            return self.rehearse(store, &owners.last, now_ms).await.map(Some);
+        }
+        if owners.last.cluster_id == *cluster_id && has_run(store, &owners.last).await? {
+            return self.join(store, &owners.last).await.map(Some);
+        }
+        let incarnation = owners.highest + u64::from(!self.has_begun(store, &owners).await?);
+        let initial = objects::version(&objects::metadata(incarnation), 0);
+        let mut backup;
+        if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
+            backup = Backup::open(store, incarnation).await?;
+        } else {
+            let read = self.read_unless_running(store, &owners, incarnation, now_ms).await;
+            // Another node may have finished meanwhile, and its cluster may even run.
+            if objects::newest(store, &objects::metadata(incarnation)).await?.is_some() {
+                return Ok(None);
+            }
+            backup = read?;
+            if !self.is_rejected(&backup) {
+                backup = self.take(store, &owners, backup, incarnation, now_ms).await?;
+            }
+            if self.is_rejected(&backup) {
+                return Ok(Some((self.report_of(backup), None)));
+            }
+            self.write_initial(store, &backup, incarnation, now_ms).await?;
+        }
+        let records = objects::read(store, &initial, MAX_BACKUP_BYTES, Checkpoint::decode).await?.records;
+        let brokers = brokers_in(&records);
+        let format = self.format_with(&backup, records);
+        Ok(Some((Restored { brokers, ..self.report_of(backup) }, Some(format))))
+    }
+
+    fn is_rejected(&self, backup: &Backup) -> bool {
+        backup.report.has_loss() && !self.accept_loss
+    }
+
+    /// A dry run or a read-only restore.
+    async fn rehearse(
+        &self,
+        store: &Store,
+        owner: &Owner,
+        now_ms: TimestampMs,
+    ) -> Result<(Restored, Option<Format>), RestoreError> {
+        if !self.dry_run && owner.cluster_id == self.format.cluster_id {
+            return Err(RestoreError::UsedClusterId(owner.cluster_id.clone()));
+        }
+        let mut backup = Backup::open(store, owner.incarnation).await?;
+        backup.read(store, self.verify_bytes, now_ms).await?;
+        if self.dry_run || self.is_rejected(&backup) {
+            return Ok((self.report_of(backup), None));
+        }
+        let claim = StoreClaim { is_read_only: true, ..claim_of(store, &self.format.cluster_id, owner.incarnation) };
+        let mut records = self.initial_records(&backup);
+        records.push(claim.to_record());
+        let format = self.format_with(&backup, records);
+        Ok((self.report_of(backup), Some(format)))
+    }
+
+    /// A node that comes late gets the metadata from the running quorum. Without one, it would start an empty cluster.
+    async fn join(&self, store: &Store, owner: &Owner) -> Result<(Restored, Option<Format>), RestoreError> {
+        let wait = CHALLENGE_WAIT + TAKEOVER_WAIT;
+        if owner.incarnation == 0 || !takeover::is_running(store, owner.incarnation, wait).await? {
+            return Err(RestoreError::UsedClusterId(owner.cluster_id.clone()));
+        }
+        Ok((Restored { joins: true, ..Restored::default() }, Some(self.format.clone())))
+    }
+
+    /// Is the highest incarnation that of this restore, on another node or before an interruption?
+    async fn has_begun(&self, store: &Store, owners: &Owners) -> Result<bool, StoreError> {
+        let cluster_id = Some(&self.format.cluster_id);
+        if owners.last.incarnation == owners.highest && Some(&owners.last.cluster_id) == cluster_id {
+            return Ok(true);
+        }
+        let lineage = takeover::read_lineage(store, owners.highest).await?;
+        // If an earlier cluster is the owner again, the initial metadata is outdated.
+        let is_outdated =
+            owners.stored.is_some() && objects::newest(store, &objects::metadata(owners.highest)).await?.is_some();
+        Ok(lineage.is_some_and(|it| it.cluster_id.as_ref() == cluster_id) && !is_outdated)
+    }
+
+    fn spares_owner(&self, owner: &Owner) -> bool {
+        !self.take_over && owner.cluster_id != self.format.cluster_id
+    }
+
+    /// Reads the last owner's backup, and meanwhile tests whether that cluster still runs.
+    async fn read_unless_running(
+        &self,
+        store: &Store,
+        owners: &Owners,
+        incarnation: u64,
+        now_ms: TimestampMs,
+    ) -> Result<Backup, RestoreError> {
+        let last = &owners.last;
+        let test = async {
+            if self.spares_owner(last) && takeover::is_running(store, last.incarnation, CHALLENGE_WAIT).await? {
+                return Err(RestoreError::Running(last.cluster_id.clone()));
+            }
+            Ok(())
+        };
+        let read = async {
+            for abandoned in last.incarnation + 1..incarnation {
+                takeover::abandon(store, abandoned).await?;
+            }
+            let listed = list_names(store, last.incarnation).await?;
+            let mut backup = Backup { listed, ..Backup::open(store, last.incarnation).await? };
             backup.read(store, self.verify_bytes, now_ms).await?;
+            Ok::<_, RestoreError>(backup)
+        };
+        Ok(tokio::try_join!(biased; test, read)?.1)
+    }
+
+    /// Becomes the owner, and returns the backup as the old owner has left it.
+    async fn take(
+        &self,
+        store: &Store,
+        owners: &Owners,
+        backup: Backup,
+        incarnation: u64,
+        now_ms: TimestampMs,
+    ) -> Result<Backup, RestoreError> {
+        let last = &owners.last;
+        let owner = Owner::new(&self.format.cluster_id, incarnation);
+        // A node that is only formatted with the new id must not pass for the restored cluster.
+        let lineage = Lineage::new(None, backup.image.topics().map(|it| (it.name.as_str(), it.id)));
+        if takeover::read_owner(store).await?.as_ref() != Some(&owner) {
+            store.put(&Lineage::name(incarnation), lineage.of_cluster(&owner.cluster_id).encode()).await?;
+            store.put(Owner::NAME, owner.encode()).await?;
         }
-        if self.dry_run || backup.report.has_loss() && !self.accept_loss {
-            backup.report.brokers = brokers_in(&self.initial_records(&backup));
-            return Ok((backup.report, None));
+        tasks::sleep(TAKEOVER_WAIT).await;
+        let current = takeover::read_owner(store).await?;
+        if current.as_ref() != Some(&owner) {
+            return Err(RestoreError::Overtaken(current.map(|it| it.cluster_id).unwrap_or_default()));
         }
-        if !is_prepared {
-            // A node that is only formatted with the new id must not pass for the restored cluster.
-            let lineage = Lineage::new(None, backup.image.topics().map(|it| (it.name.as_str(), it.id)));
-            store.put(&Lineage::name(incarnation), lineage.encode()).await?;
-            store.put(Owner::NAME, Owner::new(cluster_id, incarnation).encode()).await?;
-            tasks::sleep(TAKEOVER_WAIT).await;
-            let current = read_owner(store).await?.cluster_id;
-            if current != *cluster_id {
-                return Err(RestoreError::Overtaken(current));
+        let is_finished = objects::newest(store, &objects::metadata(incarnation)).await?.is_some();
+        if self.spares_owner(last) && !is_finished && takeover::has_responded(store, last.incarnation).await? {
+            // The owner was only slow. Nothing else has changed yet, so it continues.
+            store.delete(&Lineage::name(incarnation)).await?;
+            match &owners.stored {
+                Some(stored) => store.put(Owner::NAME, stored.encode()).await?,
+                None => store.delete(Owner::NAME).await?,
             }
-            // The old cluster may have run until now.
-            let relisted = store.list(&previous).await?;
-            if !relisted.iter().map(|it| &it.name).eq(listed.iter().map(|it| &it.name)) {
-                backup = Backup::open(store, incarnation - 1).await?;
-                backup.read(store, self.verify_bytes, now_ms).await?;
-                if backup.report.has_loss() && !self.accept_loss {
-                    return Ok((backup.report, None));
-                }
-            }
-            backup.accept_loss(store).await?;
-            let mut receipt = Receipt::default();
-            for (number, records) in &backup.offsets {
-                let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
-                store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
-                receipt.offsets.insert(*number, 0);
-            }
-            store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
-            let (records, last_contained_ms) = (self.initial_records(&backup), backup.report.metadata_ms);
-            let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms };
-            let content =
-                checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
-            match store.create(&initial, content).await {
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error.into()),
-                _ => {}
-            }
+            return Err(RestoreError::Running(last.cluster_id.clone()));
         }
-        let mut records = objects::read(store, &initial, MAX_BACKUP_BYTES, Checkpoint::decode).await?.records;
+        // The old cluster may have run until now.
+        if is_finished || list_names(store, last.incarnation).await? == backup.listed {
+            return Ok(backup);
+        }
+        let mut backup = Backup::open(store, last.incarnation).await?;
+        backup.read(store, self.verify_bytes, now_ms).await?;
+        Ok(backup)
+    }
+
+    /// Stores the new cluster's offsets and metadata. The first node's metadata wins.
+    async fn write_initial(
+        &self,
+        store: &Store,
+        backup: &Backup,
+        incarnation: u64,
+        now_ms: TimestampMs,
+    ) -> Result<(), RestoreError> {
+        backup.accept_loss(store).await?;
+        let mut receipt = Receipt::default();
+        for (number, records) in &backup.offsets {
+            let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
+            store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
+            receipt.offsets.insert(*number, 0);
+        }
+        store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
+        let mut records = self.initial_records(backup);
+        records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
+        let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
+        let content =
+            checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
+        match store.create(&objects::version(&objects::metadata(incarnation), 0), content).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn format_with(&self, backup: &Backup, mut records: Vec<MetadataRecord>) -> Format {
         records.retain(|it| !matches!(it, MetadataRecord::FeatureLevel(_)));
-        backup.report.brokers = brokers_in(&records);
         let names = FEATURES.iter().map(|it| it.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
         let features = names.map(|name| format!("{name}={}", backup.image.feature_level(name))).collect();
-        Ok((backup.report, Some(Format { features, scram: records, ..self.format.clone() })))
+        Format { features, scram: records, ..self.format.clone() }
+    }
+
+    /// Adds where the replicas go.
+    fn report_of(&self, backup: Backup) -> Restored {
+        let brokers = brokers_in(&self.initial_records(&backup));
+        let available = BTreeSet::from_iter(&self.brokers).len();
+        let fewer = backup.image.topics().filter_map(|topic| {
+            let factor = topic
+                .partitions
+                .values()
+                .map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()))
+                .max()?;
+            (1..factor).contains(&available).then(|| (topic.name.to_string(), (factor, available)))
+        });
+        let fewer_replicas = fewer.collect();
+        Restored { brokers, fewer_replicas, ..backup.report }
     }
 
     /// The old metadata without its nodes. No partition has a leader.
@@ -279,38 +458,70 @@ fn brokers_in(records: &[MetadataRecord]) -> BTreeSet<NodeId> {
     replicas.flatten().copied().collect()
 }
 
-/// Without a readable object, the owner is an unknown cluster of the latest incarnation.
-async fn read_owner(store: &Store) -> Result<Owner, RestoreError> {
-    let read = objects::read(store, Owner::NAME, MAX_BACKUP_BYTES, |it| Owner::decode(it)).await;
-    if let Some(owner) = objects::if_readable(read)? {
-        return Ok(owner);
+/// Has a broker of this owner started?
+async fn has_run(store: &Store, owner: &Owner) -> Result<bool, StoreError> {
+    let directory = objects::metadata(owner.incarnation);
+    let has_backup = objects::newest(store, &directory).await?.is_some_and(|it| it != objects::version(&directory, 0));
+    Ok(owner.incarnation == 0 || owner.is_claimed || has_backup)
+}
+
+/// The objects of the last owner. That is the incarnation before this one if another node has begun the restore.
+async fn list_names(store: &Store, latest: u64) -> Result<Vec<String>, StoreError> {
+    let mut names = Vec::new();
+    for incarnation in latest.saturating_sub(1)..=latest {
+        let directory = format!("vltava/{incarnation}");
+        let listed = objects::retried(|| store.list(&directory)).await?.into_iter().map(|it| it.name);
+        names.extend(listed.filter(|it| *it != objects::challenge(incarnation)));
     }
-    let directories = store.list_directories("vltava").await?;
-    let latest = directories.iter().filter_map(|it| it.strip_prefix("vltava/")?.parse::<u64>().ok()).max();
-    latest.map(|it| Owner::new("", it)).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))
+    Ok(names)
+}
+
+/// The newest backup of the metadata up to this incarnation, with its incarnation.
+pub(super) async fn newest_image(store: &Store, latest_incarnation: u64) -> Result<(u64, ClusterImage), RestoreError> {
+    Backup::open(store, latest_incarnation).await.map(|it| (it.incarnation, it.image))
+}
+
+/// The newest snapshot that can be read, with its incarnation and offset. Adds the names of newer, corrupt ones.
+async fn newest_snapshot(
+    store: &Store,
+    latest_incarnation: u64,
+    corrupt: &mut Vec<String>,
+) -> Result<(u64, Offset, Checkpoint), RestoreError> {
+    let mut failure = RestoreError::NoBackup(store.url().to_owned());
+    for incarnation in (0..=latest_incarnation).rev() {
+        let directory = objects::metadata(incarnation);
+        for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
+            let offset = object.name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
+            match objects::read(store, &object.name, MAX_BACKUP_BYTES, Checkpoint::decode).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    corrupt.push(object.name);
+                    failure = error.into();
+                }
+                read => return Ok((incarnation, offset, read?)),
+            }
+        }
+    }
+    Err(failure)
 }
 
 impl Backup {
     /// Reads the newest metadata up to this incarnation. A restore that was interrupted has left none.
     async fn open(store: &Store, latest_incarnation: u64) -> Result<Backup, RestoreError> {
-        let (mut incarnation, receipts) = (latest_incarnation, Receipts::read(store).await?);
-        let (checkpoint, metadata_offset) = loop {
-            if let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? {
-                let offset = name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
-                break (objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await?, offset);
-            }
-            incarnation = incarnation.checked_sub(1).ok_or_else(|| RestoreError::NoBackup(store.url().to_owned()))?;
-        };
+        let receipts = Receipts::read(store, latest_incarnation).await?;
+        let mut unreadable = Vec::new();
+        let (incarnation, metadata_offset, checkpoint) =
+            newest_snapshot(store, latest_incarnation, &mut unreadable).await?;
         let mut image = ClusterImage::new();
         checkpoint
             .records
             .iter()
             .try_for_each(|it| image.apply(it))
             .map_err(|it| RestoreError::Invalid(it.to_string()))?;
-        let report = Restored { metadata_ms: checkpoint.last_contained_ms, ..Restored::default() };
+        let report = Restored { metadata_ms: checkpoint.last_contained_ms, unreadable, ..Restored::default() };
         Ok(Backup {
             incarnation,
             latest_incarnation,
+            listed: Vec::new(),
             metadata_offset,
             image,
             unknown: BTreeSet::new(),
@@ -379,12 +590,29 @@ impl Backup {
         self.read_partitions(store, verify_bytes.unwrap_or(DEFAULT_VERIFY_BYTES)).await?;
         let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
         for number in 0..coordinators {
-            let mut records = objects::read_offsets(store, self.incarnation, number).await?;
+            let mut records = self.read_offsets(store, number).await?;
             records.retain_mut(|it| self.adjust(it, now_ms));
-            self.report.group_offsets += records.len();
+            for record in &records {
+                match record {
+                    GroupRecord::Share(share) => self.report.share_offsets += share.offset_count(),
+                    _ => self.report.group_offsets += 1,
+                }
+            }
             self.offsets.extend((!records.is_empty()).then_some((number, records)));
         }
+        self.report.not_carried = super::state_topics::not_carried(&self.image, self.report.share_offsets);
         Ok(())
+    }
+
+    /// A corrupt backup of offsets is a loss like any other, which the operator can accept.
+    async fn read_offsets(&mut self, store: &Store, number: i32) -> Result<Vec<GroupRecord>, StoreError> {
+        let records = objects::if_readable(objects::read_offsets(store, self.incarnation, number).await)?;
+        if records.is_none() {
+            let name = objects::newest(store, &objects::offsets(self.incarnation, number)).await?;
+            let name = name.filter(|it| !self.report.unreadable.contains(it));
+            self.report.unreadable.extend(name);
+        }
+        Ok(records.unwrap_or_default())
     }
 
     async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
@@ -448,6 +676,13 @@ impl Backup {
 
     /// Caps an offset at the restored log's end, and restarts its retention. Returns false if its topic is gone.
     fn adjust(&self, record: &mut GroupRecord, now_ms: TimestampMs) -> bool {
+        if let GroupRecord::Share(share) = record {
+            share.limit_offsets(|id, number| {
+                let exists = self.image.topic_by_id(id)?.partitions.contains_key(&number);
+                exists.then(|| self.ends.get(&(id, number)).map_or(0, |it| it.0))
+            });
+            return true;
+        }
         let GroupRecord::OffsetCommit { key, value: Some(value) } = record else { return false };
         let topic_id = self.image.topic_id(&key.topic).filter(|id| value.topic_id.is_zero() || *id == value.topic_id);
         let end = topic_id.and_then(|id| self.ends.get(&(id, key.partition))).map_or(0, |it| it.0);

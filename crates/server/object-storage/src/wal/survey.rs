@@ -115,9 +115,9 @@ pub(super) async fn survey(
 ) -> Result<Survey, StoreError> {
     let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
     let (mut survey, mut count) = (Survey::default(), 0);
-    let receipts = Receipts::read(store).await?;
+    let receipts = Receipts::read(store, incarnation).await?;
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
-    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store).await?.0, false);
+    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store, incarnation).await?.0, false);
     let is_untiered =
         |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
     for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
@@ -148,7 +148,7 @@ pub(super) async fn survey(
             wanted = others;
         }
     }
-    let (marks, corrupt) = objects::read_all_marks(store).await?;
+    let (marks, corrupt) = objects::read_all_marks(store, incarnation).await?;
     survey.unreadable.extend(corrupt);
     survey.partitions.extend(wanted.iter().map(|id| Inventory {
         id: id.clone(),

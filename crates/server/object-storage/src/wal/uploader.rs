@@ -1,7 +1,8 @@
 //! The uploader writes the new records of all diskless partitions that this broker leads into one WAL object.
 //!
 //! Several PUTs are in flight, and each is repeated until it succeeds. Their sections are released to the followers in
-//! the order of the objects.
+//! the order of the objects. While PUTs fail, only one object is retried, so a store that throttles or a link that is full
+//! gets less to do. A slow PUT is sent a second time only if that cannot make a backlog worse.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,22 +11,25 @@ use std::time::Duration;
 use batch::Batches;
 use bytes::Bytes;
 use config::DirectMode;
-use observe::Seldom;
 use replicas::partition::{Diskless, Partition, Precedence};
 use tiering::diskless::{NextUpload, Run};
 use tiering::wal::{Directory, ObjectId, Reference, Section, checksum};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
-use types::{Backoff, NO_EPOCH, Offset};
+use types::{NO_EPOCH, Offset};
 
-use super::{OWNER_LEASE, RETRY_BACKOFF, Wal};
+use super::{OWNER_LEASE, UPLOAD_BACKOFF, Wal};
 
 const MAX_PUTS_IN_FLIGHT: usize = 4;
 const MAX_SECTIONS: usize = 16_384;
 /// The interval while all new records replicate directly.
 const DIRECT_INTERVAL: Duration = Duration::from_secs(5);
-/// A PUT that takes this long is sent a second time.
+/// A PUT that takes this long may be sent a second time.
 const HEDGE_AFTER: Duration = Duration::from_secs(1);
+/// Second PUTs may add this fraction to the uploaded bytes.
+const HEDGE_DIVISOR: usize = 20;
+/// A larger object is not sent twice while other PUTs are in flight, because they may be what fills the link.
+const MAX_SMALL_OBJECT_BYTES: usize = 256 << 10;
 /// An upload counts as failing after this many failed PUTs.
 const FAILING_AFTER: usize = 2;
 /// While an upload takes longer, mode `auto` replicates directly.
@@ -38,6 +42,11 @@ struct Uploader {
     interval: Duration,
     object_bytes: usize,
     late_uploads: AtomicUsize,
+    puts_in_flight: AtomicUsize,
+    /// The bytes that may be sent a second time, up to the size of an object.
+    hedge_budget: AtomicUsize,
+    /// Held by the one object whose PUT is being retried.
+    retrying: tokio::sync::Mutex<()>,
 }
 
 /// A section of an object in flight.
@@ -66,7 +75,15 @@ pub(super) fn start(wal: &Arc<Wal>) {
         .clamp(1, 1 << 30);
     wal.uploads().object_bytes.store(object_bytes, Ordering::Relaxed);
     let interval = wal.interval("vltava.diskless.interval.ms");
-    let uploader = Arc::new(Uploader { wal: wal.clone(), interval, object_bytes, late_uploads: 0.into() });
+    let uploader = Arc::new(Uploader {
+        wal: wal.clone(),
+        interval,
+        object_bytes,
+        late_uploads: 0.into(),
+        puts_in_flight: 0.into(),
+        hedge_budget: object_bytes.into(),
+        retrying: Default::default(),
+    });
     wal.background.spawn(uploader.clone().choose_routes());
     wal.background.spawn(uploader.run());
 }
@@ -122,7 +139,7 @@ impl Uploader {
 
     /// Reads the sections of the next object. A partition that has more goes to the back of the queue.
     fn collect(&self, object: ObjectId) -> Vec<Part> {
-        let (uploads, logs) = (self.wal.uploads(), &self.wal.logs);
+        let uploads = self.wal.uploads();
         let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
         uploads.waiting_bytes.store(0, Ordering::Relaxed);
         let (queued, mut parts, mut left) = (uploads.queue.lock().len(), Vec::new(), self.object_bytes);
@@ -130,10 +147,8 @@ impl Uploader {
             let next = uploads.queue.lock().pop_front();
             let Some(partition) = next.and_then(|it| it.upgrade()) else { continue };
             if let Err(error) = self.read(&partition, &mut left, &mut parts) {
-                static LINE: Seldom = Seldom::new();
-                LINE.say(logs.clock.monotonic(), |left_out| {
-                    tracing::error!(%partition, %error, left_out, "cannot read a log for its upload; move its leadership to another replica");
-                });
+                let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
+                *self.wal.watched.upload_error.lock() = Some(cause);
             }
             Diskless::of(&partition).resume_uploads();
             if left == 0 || parts.len() >= MAX_SECTIONS {
@@ -194,7 +209,7 @@ impl Uploader {
             diskless.update(|state, _| state.rewind_upload(&run, first));
         }
         if first < partition.log().closed_end() {
-            let tiered_end = self.wal.remote.tiered_end(partition).unwrap_or(0);
+            let tiered_end = self.wal.remote.stored_tiered_end(partition).unwrap_or(0);
             let Some(next) = diskless.with(|state, log| state.skip_upload(&run, tiered_end, log)) else {
                 return Ok(());
             };
@@ -224,23 +239,43 @@ impl Uploader {
         let sections = parts.iter().map(|it| it.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> = parts.iter().map(|it| it.records.clone()).chain([directory.encode()]).collect();
+        let bytes: usize = content.iter().map(Bytes::len).sum();
         let failures = AtomicUsize::new(0);
-        let put = || async {
-            let mut backoff = Backoff::constant(RETRY_BACKOFF);
+        let put = async {
+            let mut retry = wal.logs.conditions.retry(UPLOAD_BACKOFF);
+            let mut turn = None;
             while let Err(error) = wal.store.put_parts(&name, content.clone()).await {
-                tracing::debug!(%error, "cannot upload a WAL object; retrying");
+                *wal.watched.upload_error.lock() = Some(error.to_string());
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
-                tasks::sleep(backoff.next_delay(wal.logs.random.next_u64())).await;
+                // `watch` reports the records that wait.
+                tasks::sleep(retry.expected()).await;
+                if turn.is_none() {
+                    turn = Some(self.retrying.lock().await);
+                }
+            }
+        };
+        let second_put = async {
+            tasks::sleep(HEDGE_AFTER).await;
+            while failures.load(Ordering::Relaxed) > 0 || !self.may_hedge(bytes) {
+                tasks::sleep(HEDGE_AFTER / 4).await;
+            }
+            if wal.store.put_parts(&name, content.clone()).await.is_err() {
+                std::future::pending::<()>().await;
             }
         };
         let hedged = async {
+            self.puts_in_flight.fetch_add(1, Ordering::Relaxed);
             tokio::select! {
                 biased;
-                () = put() => {}
-                () = async { tasks::sleep(HEDGE_AFTER).await; put().await } => {}
+                () = put => {}
+                () = second_put => {}
             }
+            self.puts_in_flight.fetch_sub(1, Ordering::Relaxed);
+            let earn = |budget: usize| Some((budget + bytes / HEDGE_DIVISOR).min(self.object_bytes));
+            let _ = self.hedge_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earn);
+            wal.watched.upload_error.lock().take();
             if failures.load(Ordering::Relaxed) >= FAILING_AFTER {
                 wal.counts.failing.fetch_sub(1, Ordering::Relaxed);
             }
@@ -256,15 +291,25 @@ impl Uploader {
             self.late_uploads.fetch_sub(1, Ordering::Relaxed);
         }
         wal.counts.objects.add(1);
-        wal.counts.bytes.add(content.iter().map(|it| it.len() as u64).sum());
+        wal.counts.bytes.add(bytes as u64);
+    }
+
+    /// Takes the bytes of a second PUT from the budget, if it is allowed now.
+    fn may_hedge(&self, bytes: usize) -> bool {
+        let spend = |budget: usize| budget.checked_sub(bytes.min(self.object_bytes));
+        (bytes <= MAX_SMALL_OBJECT_BYTES || self.puts_in_flight.load(Ordering::Relaxed) == 1)
+            && self.hedge_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
     async fn owned(&self, max_age: Duration) -> u64 {
-        let mut backoff = Backoff::constant(RETRY_BACKOFF);
+        let mut retry = self.wal.logs.conditions.retry(UPLOAD_BACKOFF);
         loop {
             match self.wal.incarnation(max_age).await {
                 Ok(incarnation) => return incarnation,
-                Err(_) => tasks::sleep(backoff.next_delay(self.wal.logs.random.next_u64())).await,
+                Err(error) => {
+                    *self.wal.watched.upload_error.lock() = Some(error.to_string());
+                    tasks::sleep(retry.expected()).await;
+                }
             }
         }
     }

@@ -71,6 +71,13 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
                 Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))),
             )
         }
+        Command::RememberStore(it) => {
+            // A controller that does not know the tag rejects the broker id.
+            let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
+            request.unknown_tags.push(wire::tags::STORE_CLAIM_TAG, it.encode().into());
+            let code = peer.ask(&request).await?.error_code;
+            (code, Answer::NoOp(result(code, ())))
+        }
         Command::AssignReplicasToDirs(it) => {
             // The broker reads the result for each replica from the metadata log.
             let code = peer.ask(&assign_replicas_to_dirs(it)).await?.error_code;

@@ -198,6 +198,18 @@ impl DisklessState {
         }
     }
 
+    /// The bucket may have lost everything. The uploads start again, after a new backup of the metadata.
+    pub fn forget_uploads(&mut self, log: LogOffsets, log_bytes: u64) {
+        self.is_backed_up = false;
+        match &mut self.role {
+            Role::Follower { stored_end } => *stored_end = None,
+            Role::Leader(progress) => {
+                let fresh = Progress::new(*progress.run, self.mode, None, log, log_bytes);
+                *progress = Progress { released: progress.released, ..fresh };
+            }
+        }
+    }
+
     /// Starts a leader epoch. Returns the offset up to which followers may fetch.
     pub fn lead(&mut self, epoch: LeaderEpoch, is_unclean: bool, log: LogOffsets, log_bytes: u64) -> Offset {
         // After an unclean election, the bucket may continue another branch of the log.

@@ -1,11 +1,13 @@
 //! AllocateProducerIds (67), version 0: gives a broker a block of producer ids (KIP-730).
 //!
-//! A request with a tagged field changes a mirror instead.
+//! A request with a tagged field changes a mirror or records the object store instead.
 
 use metadata::controller::AllocateProducerIds;
+use metadata::image::StoreClaim;
 use metadata::{Answer, Command, Refusal};
 use types::ErrorCode;
 use wire::mirrors::Tagged;
+use wire::tags::STORE_CLAIM_TAG;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport, MirrorUpdate, UnknownTags};
 
 use crate::request::Context;
@@ -18,6 +20,10 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         let unknown_tags = MirrorReport { error_code, error_message, ..Default::default() }.to_tags();
         return AllocateProducerIdsResponse { error_code, unknown_tags, ..Default::default() };
     }
+    if let Some((_, text)) = request.unknown_tags.as_slice().iter().find(|it| it.0 == STORE_CLAIM_TAG) {
+        let error_code = super::code_of(&remember_store(&context, text).await);
+        return AllocateProducerIdsResponse { error_code, ..Default::default() };
+    }
     let command = AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
     let pick = |answer| if let Answer::AllocateProducerIds(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AllocateProducerIds(command), pick).await;
@@ -28,6 +34,14 @@ pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest
         producer_id_len,
         ..Default::default()
     }
+}
+
+async fn remember_store(context: &Context, text: &[u8]) -> Result<(), Refusal> {
+    context.require_cluster_action().map_err(|code| Refusal::new(code, ""))?;
+    let claim = std::str::from_utf8(text).ok().and_then(StoreClaim::decode);
+    let claim = claim.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, ""))?;
+    let pick = |answer| if let Answer::NoOp(result) = answer { Some(result) } else { None };
+    super::submit(context, Command::RememberStore(Box::new(claim)), pick).await
 }
 
 async fn update_mirror(context: &Context, tags: &UnknownTags) -> Result<(), Refusal> {

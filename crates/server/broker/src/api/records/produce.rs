@@ -300,6 +300,7 @@ impl Queue {
             if let (Ok(topic), 1..) = (topic, bytes) {
                 topic.counts().messages_in.add(records);
                 topic.counts().bytes_in.add(bytes);
+                context.count_produced(topic, bytes, records);
                 if repacked > 0 {
                     topic.counts().conversions.add(repacked);
                 }
@@ -370,6 +371,10 @@ fn door(context: &Context, topic: &TopicData, acks: i16) -> Door {
         || name == CATALOG_TOPIC && !catalog_topic::may_produce(context.client_id())
     {
         return Err(ErrorCode::InvalidTopicException);
+    }
+    // The cluster rehearses a restore.
+    if partitions.store().is_read_only.load(std::sync::atomic::Ordering::Relaxed) && name != CATALOG_TOPIC {
+        return Err(ErrorCode::PolicyViolation);
     }
     let topic = found.ok_or(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition })?;
     if matches!(acks, -1..=1) { Ok(topic) } else { Err(ErrorCode::InvalidRequiredAcks) }

@@ -9,8 +9,10 @@
 //! | W4 | deleting every WAL object loses nothing while an in-sync replica lives |
 //! | W5 | classic partitions never wait for the store |
 
+mod conditions;
 mod denied;
 mod losses;
+mod ownership;
 mod replication;
 mod restore;
 
@@ -139,16 +141,21 @@ impl World {
 
     /// New nodes that are restored from the bucket as it is now. They are about to start.
     pub(super) fn restored_as(&self, shape: &Shape, cluster_id: &str, accept_loss: bool) -> World {
+        let mut restore = Restore::default();
+        restore.accept_loss = accept_loss;
+        self.restored_by(shape, cluster_id, &restore)
+    }
+
+    fn restored_by(&self, shape: &Shape, cluster_id: &str, flags: &Restore) -> World {
         let mut world = World::new(shape);
         world.outages.is_directed = true;
         self.bucket.objects().into_iter().for_each(|(name, bytes)| world.bucket.insert(&name, bytes));
         shape.nodes().for_each(|id| world.plan_start(id, u64::from(u32::MAX)));
         let brokers: Vec<NodeId> = if shape.brokers == self.shape.brokers { Vec::new() } else { shape.brokers.clone() };
         for id in shape.nodes() {
-            let mut restore = Restore::default();
+            let mut restore = flags.clone();
             restore.format = Format { cluster_id: cluster_id.to_owned(), ..shape.format_of(id) };
             restore.brokers = brokers.clone();
-            restore.accept_loss = accept_loss;
             let (report, format) = world.prepare_restore(restore).unwrap();
             world.replace_disk(id, &format.unwrap_or_else(|| panic!("W1: {report:?}")));
         }

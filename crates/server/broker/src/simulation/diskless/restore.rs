@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use batch::BatchBuilder;
-use object_storage::wal::{Restore, RestoreError};
+use object_storage::wal::Restore;
 use replicas::format::Format;
 use store::Faults;
 use types::{ErrorCode, NodeId};
@@ -46,7 +46,7 @@ impl World {
         });
     }
 
-    fn offset_of(&mut self, group: &'static str) -> i64 {
+    pub(super) fn offset_of(&mut self, group: &'static str) -> i64 {
         let mut client = self.client("member");
         self.complete(async move {
             loop {
@@ -65,8 +65,9 @@ pub(super) fn dry_run() -> Restore {
     restore
 }
 
-fn restore_as(cluster_id: &str) -> Restore {
+pub(super) fn restore_as(cluster_id: &str) -> Restore {
     let mut restore = Restore::default();
+    restore.take_over = true;
     restore.format = Format { cluster_id: cluster_id.to_owned(), ..Format::default() };
     restore
 }
@@ -96,17 +97,6 @@ fn preferred_replica_leads_a_restored_partition_although_it_starts_last() {
 }
 
 #[test]
-fn bucket_without_its_owner_stops_the_cluster_and_can_be_restored() {
-    let mut world = diskless(DISKLESS);
-    world.bucket.remove(tiering::Owner::NAME);
-    world.run_for(5_000);
-    world.begin(world.send(A, "unacknowledged"));
-    world.run_for(2_000);
-    assert_eq!(world.replica(A).unwrap().high_watermark(), 1);
-    assert_eq!(world.restored().values()[0], "first");
-}
-
-#[test]
 fn restored_cluster_is_restored_again_onto_one_node() {
     let mut world = diskless(DISKLESS);
     world.roll(A);
@@ -117,7 +107,6 @@ fn restored_cluster_is_restored_again_onto_one_node() {
     let mut second = world.restored();
     assert_eq!((second.offset_of("behind"), second.offset_of("ahead")), (1, 2));
     second.write(second.registration().leader, "third");
-    assert!(matches!(second.prepare_restore(restore_as("second")), Err(RestoreError::UsedClusterId(_))));
     let mut third = second.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), "third", false);
     assert_eq!(third.values(), ["first", "second", "third"]);
     assert_eq!(third.offset_of("behind"), 1);

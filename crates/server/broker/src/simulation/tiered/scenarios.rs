@@ -390,7 +390,7 @@ fn cluster_stops_writing_when_the_store_is_not_its_own() {
         assert!(
             matches!(
                 (is_foreign, &problem),
-                (true, Some(RemoteError::Foreign(_))) | (false, Some(RemoteError::WrongStore(_)))
+                (true, Some(RemoteError::Taken { .. })) | (false, Some(RemoteError::Lost { .. }))
             ),
             "{problem:?}"
         );

@@ -14,20 +14,21 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use conditions::table::store::REBUILD_STALLED;
 use config::Settings;
 use metadata::ClusterImage;
 use metadata::image::{LeaderRecoveryState, Partition as Registration};
-use observe::Seldom;
 use parking_lot::Mutex;
 use replicas::directories::Place;
 use replicas::partition::{Durability, Partition};
 use runtime::Disk;
 use tiering::wal::Key;
 use tokio::sync::Notify;
-use types::{Backoff, CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, canary};
+use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, canary};
 
-use super::{Failure, RETRY_BACKOFF, Wal, first_own_producer_id};
+use super::{BACKGROUND_BACKOFF, Failure, Wal, first_own_producer_id};
 
 const FILE: &str = "vltava-rebuilding";
 
@@ -101,6 +102,21 @@ impl Rebuilds {
     }
 }
 
+/// Is this elected replica empty, while its records may be in the bucket? A broker without the store must not lead it,
+/// because it would give out their offsets again.
+pub fn needs_rebuild(partition: &Partition, registration: &Registration, image: &ClusterImage) -> bool {
+    partition.log_end() == 0 && may_be_lost(partition, image) && !is_complete(partition, registration)
+}
+
+fn may_be_lost(partition: &Partition, image: &ClusterImage) -> bool {
+    let has_restored_offsets = first_own_producer_id(image) > 0 && partition.topic_name() == CONSUMER_OFFSETS;
+    (partition.log().is_tiered() || has_restored_offsets) && !partition.is_confirmed()
+}
+
+fn is_complete(partition: &Partition, registration: &Registration) -> bool {
+    partition.is_leader() || registration.leader_epoch == 0 || registration.isr.len() > 1
+}
+
 impl Wal {
     /// The only replica is outdated if its old disk is mounted again after a rebuild on another one. Once the
     /// controller has assigned it to this disk, only the file shows that.
@@ -129,17 +145,19 @@ impl Wal {
     ) {
         self.cancel_rebuild(partition);
         let (epoch, first_own_producer_id) = (registration.leader_epoch, first_own_producer_id(image));
-        let is_stored =
-            partition.log().is_tiered() || first_own_producer_id > 0 && partition.topic_name() == CONSUMER_OFFSETS;
-        let is_lost = is_stored
-            && !partition.is_confirmed()
-            && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
+        if self.remote.is_read_only() {
+            self.logs.partitions.store().is_read_only.store(true, Ordering::Relaxed);
+        }
+        let is_lost =
+            may_be_lost(partition, image) && (partition.log_end() == 0 || self.rebuilds.is_unfinished(partition));
         // The only replica has fsynced what it acknowledged.
         let may_be_short = partition.log().is_tiered()
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering
             && (registration.replicas.len() > 1 || self.logs.durability == Durability::Kafka);
-        let is_complete = partition.is_leader() || epoch == 0 || registration.isr.len() > 1;
-        if is_complete || !(is_lost || may_be_short) || canary::planted("leads-without-rebuild") {
+        if is_complete(partition, registration)
+            || !(is_lost || may_be_short)
+            || canary::planted("leads-without-rebuild")
+        {
             partition.confirm();
             return lead();
         }
@@ -151,17 +169,21 @@ impl Wal {
     }
 
     pub(super) async fn keep_rebuilding(self: Arc<Self>) {
-        let mut backoff = Backoff::constant(4 * RETRY_BACKOFF);
+        let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
+        let raiser = self.logs.conditions.raiser();
+        let pending = || -> Vec<Elected> { self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect() };
         loop {
-            let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect();
-            if pending.is_empty() {
+            let elected = pending();
+            if elected.is_empty() {
+                raiser.clear();
+                retry.succeeded();
                 self.rebuilds.changed.notified().await;
-            } else if let Err(error) = self.recover_all(pending).await {
-                static LINE: Seldom = Seldom::new();
-                LINE.say(self.logs.clock.monotonic(), |_| {
-                    tracing::warn!(%error, partitions = self.rebuilds.count(), "cannot rebuild partitions from the bucket; they stay unavailable, and the broker retries");
-                });
-                tasks::sleep(backoff.next_delay(self.logs.random.next_u64())).await;
+            } else if let Err(error) = self.recover_all(elected).await {
+                let stalled = |it: &Elected| {
+                    REBUILD_STALLED.because(&error).partition(it.partition.topic_name(), it.partition.number())
+                };
+                raiser.set(pending().iter().map(stalled));
+                tasks::sleep(retry.expected()).await;
             }
         }
     }

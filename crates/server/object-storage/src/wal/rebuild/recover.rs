@@ -178,7 +178,10 @@ impl Wal {
         gaps.extend((local.end < expected).then_some(local.end..expected));
         if !gaps.is_empty() {
             let keep = objects::keep(partition.key(), elected.epoch);
-            self.store.put(&keep, Bytes::new()).await?;
+            if !self.remote.is_read_only() {
+                self.store.put(&keep, Bytes::new()).await?;
+                self.watched.has_loss.notify_one();
+            }
             self.counts.gaps.add(gaps.len() as u64);
             tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
         }

@@ -51,6 +51,7 @@ impl<'p> Diskless<'p> {
             (Some(mode), enabled) => {
                 let state = DisklessState::new(mode, max_backlog, epoch, diskless.log_offsets(), partition.log.size());
                 *enabled = Some(Box::new(Enabled { state, partition: Arc::downgrade(partition) }));
+                diskless.uploads().has_diskless.store(true, Ordering::Relaxed);
                 diskless.uploads().needs_backup.notify_one();
             }
         }

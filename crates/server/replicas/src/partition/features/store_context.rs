@@ -18,6 +18,8 @@ pub struct StoreContext {
     pub tiered: Notify,
     /// Set on a broker with an object store.
     pub reads: OnceLock<Weak<dyn RemoteReads>>,
+    /// The cluster rehearses a restore, and rejects producers.
+    pub is_read_only: AtomicBool,
 }
 
 /// What the partitions of a broker share with its uploader.
@@ -41,6 +43,8 @@ pub struct Uploads {
     pub are_failing: AtomicBool,
     /// Another broker can write to the store and is about to take over.
     pub await_successor: AtomicBool,
+    /// A replica on this broker is or was diskless.
+    pub has_diskless: AtomicBool,
     /// A partition has become diskless, and the metadata backup must say so.
     pub needs_backup: Notify,
     pub log_start_moved: Notify,

@@ -1,7 +1,7 @@
 //! A replica of a tiered topic: its settings, and the reads that go to the object store.
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -51,6 +51,10 @@ pub struct Tier {
     pub chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
     /// A local offset whose remote segment is missing or corrupt.
     pub unreadable: Mutex<Option<Offset>>,
+    /// An offset that is only in the store, and whose object is missing or corrupt.
+    pub missing: Mutex<Option<Offset>>,
+    /// The claimed incarnation in which the catalog's segments were compared with the store.
+    pub checked_in: AtomicU64,
     /// The local start after the last deletion by local retention.
     pub expired_end: AtomicI64,
     /// The leader has returned OFFSET_MOVED_TO_TIERED_STORAGE.
@@ -147,7 +151,8 @@ impl<'p> Tiered<'p> {
     /// left that start, the leader deletes up to it too. A replica that skipped remote records is fetched again instead.
     fn note_end_of_tiering(self) {
         let offset = self.0.log_start();
-        if offset > 0 && self.state().expired_end.load(Ordering::Relaxed) == offset {
+        // The leader of a compacted topic has the only values of many keys there.
+        if offset > 0 && !self.0.log.options().compact && self.state().expired_end.load(Ordering::Relaxed) == offset {
             self.0.log.note_deletion(Deletion { offset, epoch: self.0.log.latest_epoch().unwrap_or(NO_EPOCH) });
         }
     }

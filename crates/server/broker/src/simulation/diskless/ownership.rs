@@ -1,0 +1,273 @@
+//! Who owns the bucket: restores beside a running cluster, claims, wrong URLs, and the loss of the bucket.
+
+use object_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans};
+use tiering::{Lineage, Owner};
+use types::ErrorCode;
+
+use super::replication::diskless;
+use super::restore::{dry_run, restore_as};
+use super::{DISKLESS, with_store};
+use crate::simulation::scenarios::{A, B, C, TOPIC, WAIT_MS};
+use crate::simulation::shape::Shape;
+use crate::simulation::world::World;
+
+impl World {
+    pub(super) fn claim(&mut self, incarnation: u64, accept_loss: bool) -> Result<Claimed, ClaimError> {
+        let mut claim = Claim::default();
+        claim.cluster_id = self.machine(A).node().unwrap().cluster_id.to_string();
+        claim.incarnation = incarnation;
+        claim.accept_loss = accept_loss;
+        let store = self.bucket.store();
+        self.complete(async move { claim.run(&store).await })
+    }
+
+    fn empty_bucket(&self) {
+        self.bucket.objects().keys().for_each(|name| self.bucket.remove(name));
+    }
+
+    /// As if both clusters had used one bucket.
+    fn take_bucket_of(&self, other: &World) {
+        self.empty_bucket();
+        other.bucket.objects().into_iter().for_each(|(name, bytes)| self.bucket.insert(name, bytes));
+    }
+
+    fn restored_on_one_node(&self, cluster_id: &str) -> World {
+        self.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), cluster_id, false)
+    }
+
+    fn write_to_leader(&mut self, value: &str) {
+        self.write(self.registration().leader, value);
+    }
+}
+
+#[test]
+fn restore_takes_the_bucket_of_a_running_cluster_only_with_a_flag_and_a_claim_gives_it_back() {
+    let mut world = diskless(DISKLESS);
+    world.commit_for("group", 1);
+    world.run_for(12_000);
+    let before = world.bucket.objects();
+    let mut restore = restore_as("second");
+    restore.take_over = false;
+    assert!(matches!(world.prepare_restore(restore), Err(RestoreError::Running(_))));
+    assert!(world.bucket.objects() == before);
+    world.write(A, "kept");
+
+    world.prepare_restore(restore_as("second")).unwrap();
+    world.await_condition("store-taken");
+    assert_eq!(world.claim(0, false).unwrap().abandoned, [1]);
+    world.await_no_conditions();
+    world.write_to_leader("returned");
+    world.check_bucket();
+    let mut restored = world.restored_on_one_node("third");
+    assert_eq!(restored.values(), ["first", "kept", "returned"]);
+    assert_eq!(restored.offset_of("group"), 1);
+}
+
+#[test]
+fn restore_returns_the_bucket_to_an_owner_that_responds_late() {
+    let mut world = diskless(DISKLESS);
+    [A, B, C].into_iter().for_each(|it| world.bucket.set_reachable(it, false));
+    let mut restore = restore_as("second");
+    restore.take_over = false;
+    let (store, now_ms) = (world.bucket.store(), world.clock.now_ms());
+    let result = world.begin(async move { restore.prepare(&store, now_ms).await.map(drop) });
+    let is_taken = |it: &World| Owner::decode(&it.bucket.objects()[Owner::NAME]).unwrap().incarnation == 1;
+    world.wait_for("no takeover", WAIT_MS, is_taken);
+    [A, B, C].into_iter().for_each(|it| world.bucket.set_reachable(it, true));
+    assert!(matches!(world.finish(&result), Err(RestoreError::Running(_))));
+    world.await_no_conditions();
+    world.write_to_leader("second");
+}
+
+#[test]
+fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continues() {
+    for is_claimed in [true, false] {
+        let mut world = diskless(DISKLESS);
+        let owner = world.bucket.objects()[Owner::NAME].clone();
+        let mut mistake = world.restored();
+        mistake.write_to_leader("mistake");
+        if is_claimed {
+            mistake.roll(mistake.registration().leader);
+        }
+        mistake.run_for(12_000);
+        world.run_for((mistake.clock.now_ms() - world.clock.now_ms()) as u64);
+        world.take_bucket_of(&mistake);
+        if is_claimed {
+            assert!(matches!(world.claim(0, false), Err(ClaimError::Diverged(1))));
+            world.claim(0, true).unwrap();
+        } else {
+            // What an operator of an earlier release had to do.
+            world.bucket.insert(Owner::NAME, owner);
+        }
+        // A restart also causes a new backup.
+        world.alter_topic(TOPIC, &[("retention.ms", "-1")]);
+        world.run_for(11_000);
+        world.write_to_leader("continued");
+        assert_eq!(world.restored_on_one_node("third").values(), ["first", "continued"]);
+    }
+}
+
+#[test]
+fn restore_finds_the_last_cluster_without_its_owner_object_and_with_a_stale_one() {
+    let world = diskless(DISKLESS);
+    let stale = world.bucket.objects()[Owner::NAME].clone();
+    let mut second = world.restored();
+    second.run_for(15_000);
+    second.write_to_leader("second");
+    second.bucket.insert(Owner::NAME, stale);
+    assert_eq!(second.restored_on_one_node("third").values(), ["first", "second"]);
+    second.bucket.remove(Owner::NAME);
+    assert_eq!(second.restored_on_one_node("third").values(), ["first", "second"]);
+}
+
+#[test]
+fn running_cluster_writes_a_lost_owner_lineage_and_backup_again() {
+    let mut world = diskless(DISKLESS);
+    world.commit_for("group", 1);
+    world.run_for(12_000);
+    world.bucket.remove(Owner::NAME);
+    world.run_for(5_000);
+    world.write(A, "second");
+    let is_backup = |name: &&String| name.starts_with("vltava/") && !name.contains("/wal/") && *name != Owner::NAME;
+    world.bucket.objects().keys().filter(is_backup).for_each(|name| world.bucket.remove(name));
+    world.run_for(65_000);
+    assert!(world.bucket.objects().contains_key(&Lineage::name(0)));
+    let mut restored = world.restored_on_one_node("second");
+    assert_eq!(restored.values(), ["first", "second"]);
+    assert_eq!(restored.offset_of("group"), 1);
+}
+
+#[test]
+fn corrupt_backups_are_a_loss_that_can_be_accepted() {
+    let mut world = diskless(DISKLESS);
+    world.commit_for("group", 1);
+    world.run_for(12_000);
+    let objects = world.bucket.objects();
+    for part in ["/metadata/", "/offsets/"] {
+        let (name, bytes) = objects.iter().rfind(|it| it.0.contains(part)).unwrap();
+        world.bucket.insert(name, bytes.slice(1..));
+        assert!(world.prepare_restore(dry_run()).unwrap().0.unreadable.contains(name));
+        assert_eq!(world.restored_as(&world.shape, "second", true).values(), ["first"]);
+        world.bucket.insert(name, bytes.clone());
+    }
+}
+
+#[test]
+fn late_node_joins_a_restored_cluster_only_while_it_runs() {
+    let mut second = diskless(DISKLESS).restored();
+    second.run_for(3_000);
+    let (report, format) = second.prepare_restore(restore_as("second")).unwrap();
+    assert!(report.joins && format.is_some_and(|it| it.scram.is_empty()));
+    [A, B, C].into_iter().for_each(|it| second.bucket.set_reachable(it, false));
+    assert!(matches!(second.prepare_restore(restore_as("second")), Err(RestoreError::UsedClusterId(_))));
+}
+
+#[test]
+fn restore_names_the_topics_that_get_fewer_replicas() {
+    let mut restore = dry_run();
+    restore.brokers = vec![A, B];
+    assert_eq!(diskless(DISKLESS).prepare_restore(restore).unwrap().0.fewer_replicas[TOPIC], (3, 2));
+}
+
+#[test]
+fn cluster_continues_with_its_disks_after_the_loss_of_the_bucket() {
+    let mut world = diskless(&[("diskless.enable", "true"), ("local.retention.ms", "0")]);
+    world.wait_for("the segment stays", WAIT_MS, |it| it.replica(A).unwrap().local_start() == 1);
+    world.alter_topic(TOPIC, &[("local.retention.ms", "-2")]);
+    world.run_for(500);
+    world.write(A, "tiered and local");
+    world.roll(A);
+    world.write(A, "local");
+    world.run_for(6_000);
+    world.empty_bucket();
+    world.await_condition("store-lost");
+    world.run_for(4_000);
+    let waiting = world.begin(world.send(A, "waits"));
+    world.run_for(2_000);
+    assert_ne!(*waiting.lock(), Some(Some(ErrorCode::None)));
+    assert!(matches!(world.claim(0, false), Err(ClaimError::Empty(_))));
+
+    world.claim(0, true).unwrap();
+    world.await_no_conditions();
+    world.write_to_leader("after");
+    world.run_for(8_000);
+    world.check_bucket();
+    let values = world.values();
+    assert_eq!(values[..2], ["tiered and local", "local"]);
+    assert_eq!(world.restored_on_one_node("second").values(), values);
+}
+
+#[test]
+fn other_url_is_not_used_until_it_is_claimed_and_an_emptied_bucket_is_filled_again_after_a_restart() {
+    let mut world = diskless(DISKLESS);
+    world.run_for(12_000);
+    // A copy of the bucket.
+    world.bucket.set_url("s3://simulated/copy");
+    world.await_condition("store-wrong-url");
+    world.run_for(4_000);
+    let before = world.bucket.objects();
+    world.begin(world.send(A, "waits"));
+    world.run_for(3_000);
+    assert_eq!(world.replica(A).unwrap().high_watermark(), 1);
+    assert!(before.keys().all(|name| world.bucket.objects().contains_key(name)));
+    world.claim(0, false).unwrap();
+    world.await_no_conditions();
+
+    [A, B, C].into_iter().for_each(|it| world.stop(it));
+    world.empty_bucket();
+    [A, B, C].into_iter().for_each(|it| world.restart(it));
+    world.settle();
+    world.write_to_leader("last");
+    let values = world.values();
+    assert_eq!(world.restored_on_one_node("second").values(), values);
+}
+
+#[test]
+fn rehearsed_restore_serves_the_records_and_changes_nothing() {
+    let mut world = diskless(&[("diskless.enable", "true"), ("retention.ms", "40000")]);
+    world.roll(A);
+    world.write(A, "second");
+    world.commit_for("group", 1);
+    world.run_for(12_000);
+    let mut flags = Restore::default();
+    flags.read_only = true;
+    let mut rehearsal = world.restored_by(&world.shape, "rehearsal", &flags);
+    rehearsal.settle();
+    assert_eq!(rehearsal.values(), ["first", "second"]);
+    assert_eq!(rehearsal.offset_of("group"), 1);
+    let leader = rehearsal.registration().leader;
+    assert_eq!(rehearsal.complete(rehearsal.send(leader, "rejected")), Some(ErrorCode::PolicyViolation));
+    rehearsal.commit_for("group", 2);
+    rehearsal.alter_topic(TOPIC, &[("retention.ms", "1")]);
+    rehearsal.run_for(12_000);
+    rehearsal.await_no_conditions();
+    rehearsal.stop(leader);
+    let stats = rehearsal.bucket.stats();
+    assert_eq!((stats.puts, stats.deletes), (0, 0));
+}
+
+#[test]
+fn restored_cluster_deletes_the_old_backups_and_deleted_topics_and_the_rest_is_listed() {
+    let mut world = diskless(&[("remote.storage.enable", "true")]);
+    world.roll(A);
+    world.run_for(12_000);
+    let mut segment = world.bucket.objects();
+    segment.retain(|name, _| !name.starts_with("vltava/"));
+    assert_eq!(segment.len(), 3);
+    world.delete_diskless_topic();
+    let is_marked = |it: &World| it.bucket.objects().keys().any(|name| name.starts_with("vltava/deleted/"));
+    world.wait_for("no marker", WAIT_MS, is_marked);
+    world.run_for(300);
+    assert!(is_marked(&world));
+    // As if the deletions had failed, beside a topic that is newer than the backup.
+    segment.iter().for_each(|(name, bytes)| world.bucket.insert(name, bytes.clone()));
+    let unknown = format!("newer-{}/0/00000000000000000000-id.log", types::Uuid::from_bytes([7; 16]));
+    world.bucket.insert(&unknown, "records".into());
+
+    let mut restored = world.restored_on_one_node("second");
+    let is_left = |name: &String| segment.contains_key(name) || name.starts_with("vltava/0/metadata/");
+    restored.wait_for("objects stay", WAIT_MS, |it| !it.bucket.objects().keys().any(is_left));
+    let store = restored.bucket.store();
+    let listed = restored.complete(async move { orphans(&store).await }).unwrap();
+    assert_eq!(listed.into_iter().map(|it| it.name).collect::<Vec<_>>(), [unknown]);
+}

@@ -1,0 +1,77 @@
+//! Deletes what a restore would otherwise leave in the bucket: the objects of topics that the old cluster deleted last,
+//! and its backups, which have its credentials.
+//!
+//! A topic that the metadata lacks may also be newer than the backup. So a marker object records each deletion.
+
+use std::sync::atomic::Ordering;
+
+use metadata::ClusterImage;
+
+use super::objects::{self, DELETED, MAX_REQUESTS_IN_FLIGHT};
+use super::sweeper::delete_all;
+use super::{Failure, OWNER_LEASE, Wal, is_tiered};
+
+impl Wal {
+    /// Precedes the backup of an image.
+    pub(super) async fn mark_deleted_topics(&self, before: &ClusterImage, image: &ClusterImage) -> Result<(), Failure> {
+        let is_deleted = |id| image.topic_by_id(id).is_none() && is_tiered(before, (id, 0));
+        let deleted = before.topics().filter(|it| is_deleted(it.id));
+        let markers: Vec<String> = deleted.map(|it| format!("{DELETED}/{}-{}", it.name, it.id)).collect();
+        for some in markers.chunks(MAX_REQUESTS_IN_FLIGHT) {
+            let writes: Vec<_> = some.iter().map(|name| self.store.put(name, Default::default())).collect();
+            tasks::join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
+            self.needs_cleanup.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn clean_up(&self) -> Result<(), Failure> {
+        if !self.needs_cleanup.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let topics = self.delete_marked_topics().await;
+        let result = topics.and(self.delete_earlier_backups().await);
+        self.needs_cleanup.fetch_or(!matches!(result, Ok(true)), Ordering::Relaxed);
+        result.map(drop)
+    }
+
+    async fn delete_marked_topics(&self) -> Result<(), Failure> {
+        self.incarnation(OWNER_LEASE).await?;
+        for marker in self.store.list(DELETED).await? {
+            let directory = marker.name.rsplit('/').next().unwrap_or_default();
+            // A restore from an older backup brings a topic back.
+            if objects::topic_id_in(directory).is_some_and(|id| self.logs.cluster.image().topic_by_id(id).is_none()) {
+                self.delete_directory(directory).await?;
+                self.store.delete(&marker.name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false while they are needed, because this cluster has written no backup of its own.
+    async fn delete_earlier_backups(&self) -> Result<bool, Failure> {
+        let incarnation = self.incarnation(OWNER_LEASE).await?;
+        if incarnation == 0 {
+            return Ok(true);
+        }
+        let directory = objects::metadata(incarnation);
+        if objects::newest(&self.store, &directory).await?.is_none_or(|it| it == objects::version(&directory, 0)) {
+            return Ok(false);
+        }
+        for earlier in 0..incarnation {
+            for directory in objects::backup_directories(&self.store, earlier).await? {
+                self.delete_directory(&directory).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn delete_directory(&self, directory: &str) -> Result<(), Failure> {
+        let names: Vec<String> = self.store.list(directory).await?.into_iter().map(|it| it.name).collect();
+        for some in names.chunks(MAX_REQUESTS_IN_FLIGHT) {
+            self.incarnation(OWNER_LEASE).await?;
+            delete_all(&self.store, some).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+}
