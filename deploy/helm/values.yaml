@@ -152,6 +152,11 @@ serviceMonitor:
   interval: 30s
   labels: {}
 
+# An alert for each condition (docs/conditions.md). It needs the Prometheus Operator, and serviceMonitor.enabled.
+prometheusRule:
+  enabled: false
+  labels: {}
+
 disruptionBudget:
   enabled: true
 

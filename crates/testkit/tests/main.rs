@@ -6,6 +6,7 @@ mod authorization;
 mod bearer_tokens;
 mod cluster;
 mod compaction;
+mod conditions;
 mod consumer_groups;
 mod damage;
 mod delegation_tokens;

@@ -9,3 +9,4 @@ external:
   allowUnauthenticated: true
   hosts: [a.example.com, b.example.com, c.example.com, 192.0.2.4]
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
+prometheusRule: {enabled: true, labels: {release: prometheus}}

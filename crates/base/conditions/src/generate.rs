@@ -2,6 +2,9 @@
 
 use crate::{Kind, Source, table};
 
+/// Selects every scraped series. The chart replaces it with the labels of its own pods.
+const SCOPE: &str = "job!=\"\"";
+
 /// The tables of `docs/conditions.md`.
 pub fn manual() -> String {
     let mut text = String::new();
@@ -33,8 +36,8 @@ fn rule(kind: &Kind) -> Option<String> {
     let name = kind.name;
     // A process has waited before it raises a condition. The other metrics also change during a routine restart.
     let (expression, wait) = match kind.source {
-        Source::Cluster(expression) => (expression?.to_owned(), "2m"),
-        Source::Node | Source::Service => (format!("vltava_condition{{name=\"{name}\"}} > 0"), "0s"),
+        Source::Cluster(expression) => (expression?.replace("{}", &format!("{{{SCOPE}}}")), "2m"),
+        Source::Node | Source::Service => (format!("vltava_condition{{{SCOPE},name=\"{name}\"}} > 0"), "0s"),
     };
     let lines = [
         format!("- alert: Vltava{}", name.split('-').map(capitalized).collect::<String>()),

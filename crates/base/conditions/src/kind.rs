@@ -35,6 +35,7 @@ pub enum Source {
     /// A service raises it, and reports it to a broker.
     Service,
     /// `cluster health` finds it in the state of the whole cluster. The PromQL expression, if any, finds it in metrics.
+    /// Its `{}` stands for the labels that select the cluster.
     Cluster(Option<&'static str>),
 }
 

@@ -21,6 +21,7 @@ mod measuring;
 mod memory;
 mod open_files;
 mod proxied;
+mod remedies;
 mod restart;
 mod restore;
 mod terminal;

@@ -7,7 +7,7 @@ use crate::Source::Cluster;
 kinds! {
     /// The controller quorum has no reachable leader, so nothing fails over.
     NO_QUORUM = Kind::error("no-quorum")
-        .source(Cluster(Some("sum by (namespace, job) (kafka_controller_kafkacontroller_activecontrollercount) == 0")))
+        .source(Cluster(Some("sum by (namespace, job) (kafka_controller_kafkacontroller_activecontrollercount{}) == 0")))
         .remedy("start the missing controllers, and check with `vltava quorum describe`");
 
     /// A voter does not fetch, or was last caught up more than 2 s ago. After a disk replacement, the cause is its new
@@ -18,7 +18,7 @@ kinds! {
 
     /// A broker is fenced. This is a warning if it holds no replica.
     BROKER_DOWN = Kind::error("broker-down")
-        .source(Cluster(Some("kafka_controller_kafkacontroller_fencedbrokercount > 0")))
+        .source(Cluster(Some("kafka_controller_kafkacontroller_fencedbrokercount{} > 0")))
         .remedy("start it; if it is lost for good, run `vltava cluster drain {node}`");
 
     /// The command cannot connect to an unfenced broker.
@@ -28,22 +28,22 @@ kinds! {
 
     /// Partitions have no leader, and cannot be read or written.
     OFFLINE = Kind::error("offline")
-        .source(Cluster(Some("kafka_controller_kafkacontroller_offlinepartitionscount > 0")))
+        .source(Cluster(Some("kafka_controller_kafkacontroller_offlinepartitionscount{} > 0")))
         .remedy("start their brokers; as a last resort, `vltava partitions elect --unclean --all` may lose records");
 
     /// Partitions are below `min.insync.replicas`, and reject `acks=all` writes.
     UNDER_MIN_ISR = Kind::error("under-min-isr")
-        .source(Cluster(Some("kafka_server_replicamanager_underminisrpartitioncount > 0")))
+        .source(Cluster(Some("kafka_server_replicamanager_underminisrpartitioncount{} > 0")))
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
     /// Replicas are outside the ISR.
     UNDER_REPLICATED = Kind::error("under-replicated")
-        .source(Cluster(Some("kafka_server_replicamanager_underreplicatedpartitions > 0")))
+        .source(Cluster(Some("kafka_server_replicamanager_underreplicatedpartitions{} > 0")))
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
     /// A log directory is [offline](operating.md#disk-failure).
     DISK_FAILED = Kind::error("disk-failed")
-        .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount > 0")))
+        .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount{} > 0")))
         .remedy("repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`");
 
     /// A log directory has less than 2% free.
@@ -53,7 +53,7 @@ kinds! {
 
     /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](operating.md#disk-full).
     DISK_LOW = Kind::warning("disk-low")
-        .source(Cluster(Some("vltava_log_directory_marks_passed > 0")))
+        .source(Cluster(Some("vltava_log_directory_marks_passed{} > 0")))
         .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
 
     /// Partitions have no more replicas than `min.insync.replicas`.

@@ -68,7 +68,10 @@ kinds! {
     /// The certificate of a listener has expired, or expires soon.
     CERTIFICATE_EXPIRING = Kind::warning("certificate-expiring")
         .problem("the certificate of listener {key} on {reporter} is at its end")
-        .remedy("replace its file, which needs no restart; `vltava serve {file} --check` tests the new one")
+        .remedy(
+            "replace its file, which the node loads within 10 s, and check with \
+             `vltava cluster conditions --name certificate-expiring`",
+        )
         .private_cause();
 
     /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and rejects tokens with newer ones.

@@ -50,7 +50,7 @@ async fn records_lost_in_an_unclean_election_are_reported_until_their_copy_is_de
 
     let found = finding(&cluster, "truncated-committed").unwrap();
     assert_eq!(found["severity"], "error");
-    let copy = found["remedy"].as_str().unwrap().rsplit_once(": ").unwrap().1;
+    let copy = found["conditions"][0]["subject"]["path"].as_str().unwrap();
     let dump = run(&["log", "dump", "--records", copy]);
     assert!(dump.contains("acknowledged") && !dump.contains("on-both"), "{dump}");
     cluster.disk(1).remove_dir_all(copy.as_ref()).unwrap();

@@ -321,6 +321,22 @@ impl World {
             violated(self.unsettled(true).unwrap_or_default());
         }
         self.invariants.check_settled(&self.machines);
+        let of_retries = [
+            "coordinator-failing",
+            "transaction-markers-failing",
+            "controller-failing",
+            "leader-unreachable",
+            "replica-stuck",
+        ];
+        self.wait_for("a condition outlasts its cause", RECOVERY_MS, |world| {
+            world.nodes().all(|node| world.conditions(node.id).iter().all(|name| !of_retries.contains(&name.as_str())))
+        });
+    }
+
+    /// The names of a running node's conditions.
+    pub(super) fn conditions(&self, id: NodeId) -> Vec<String> {
+        let listings = self.machine(id).node().map(|node| node.conditions.list());
+        listings.into_iter().flat_map(|it| it.conditions).map(|it| it.name).collect()
     }
 
     /// Everything that each disk did.

@@ -109,6 +109,7 @@ impl Connections {
     /// The settings have changed.
     pub fn take_up(&self, settings: &Settings) {
         self.0.rules.store(Arc::new(Rules::of(settings)));
+        self.0.open.lock().rejection = None;
     }
 
     /// Is this a broker listener to which the node's limits do not apply?

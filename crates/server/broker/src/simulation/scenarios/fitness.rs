@@ -48,6 +48,7 @@ impl World {
         self.wait_for("the node does not return", WAIT_MS, |world| world.registration().leader == leader);
         self.settle();
         assert_eq!(self.causes(leader), []);
+        assert_eq!(self.conditions(leader), [""; 0]);
     }
 }
 
@@ -62,12 +63,28 @@ fn leader_with_a_hung_disk_steps_aside_and_returns() {
         assert_eq!((world.leadership(), world.causes(A)), ((B, epoch + 1, 2), vec![Cause::HungDisk]), "{blocked:?}");
         assert!(world.machine(A).node().unwrap().fitness.misleads_clients());
         world.write(B, "after");
+        if matches!(blocked, Blocked::DiskThreads) {
+            assert!(world.conditions(A).contains(&"hung-disk".to_owned()));
+        }
         // The disk works again, and the node waits before it returns.
         world.run_for(9_000);
         assert_eq!(world.leadership(), (B, epoch + 1, 2), "{blocked:?}");
         world.expect_return_of(A);
         assert_eq!(world.values(), ["before", "after"]);
     }
+}
+
+#[test]
+fn follower_that_cannot_write_names_its_replica_until_it_has_space() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    world.write(A, "before");
+    world.leave_free(B, u64::MAX);
+    world.write(A, &"v".repeat(100_000));
+    let is_raised = |world: &World, name: &str| world.conditions(B).iter().any(|it| it == name);
+    world.wait_for("nothing is raised", WAIT_MS, |it| is_raised(it, "replica-stuck") && is_raised(it, "full-disk"));
+    world.machine(B).simulated.set_capacity(1 << 40);
+    world.wait_for("a condition stays", WAIT_MS, |world| world.conditions(B).is_empty());
+    world.settle();
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! The conditions of logs and replicas.
+
+use testkit::{Client, TestCluster, TransactionalProducer, Versions, committed_values, eventually, produce_request};
+
+use super::{Operator, start_node};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hanging_transaction_is_aborted_by_the_commands() {
+    let node = start_node(&[
+        ("transaction.partition.verification.enable", "false"),
+        ("transaction.max.timeout.ms", "1000"),
+        ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100"),
+    ])
+    .await;
+    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
+    operator.run("vltava topics create t");
+    let mut producer = TransactionalProducer::connect(node.address(), "x", Versions::ONE).await;
+    eventually("a coordinator is known", async || producer.find().await.is_ok()).await;
+    // No coordinator knows of this transaction.
+    producer.producer = (7, 0);
+    producer.write("t", 0, &["stray"]).await.unwrap();
+    client.ask(9, &produce_request("t", 0, &["behind"])).await;
+    let condition = operator.wait_for("transaction-hanging").await;
+    assert!(operator.run("vltava topics describe t").contains("transaction-hanging"));
+    assert!(operator.run_all_commands(&condition).lines().any(|line| line.starts_with("t ")));
+    eventually("consumers go on", async || committed_values(&mut client, "t", 0).await == ["behind"]).await;
+    operator.wait_until_cleared("transaction-hanging").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn truncated_records_are_read_and_dismissed_by_the_commands() {
+    let mut cluster = TestCluster::separate(1, 2).on_disk().start().await;
+    let operator = Operator::of(cluster.bootstrap_servers());
+    operator.run("vltava topics create t --replica-assignment 1:2 --config unclean.leader.election.enable=true");
+    operator.run("echo on-both | vltava produce t");
+    cluster.stop(2).await;
+    operator.run("echo acknowledged | vltava produce t");
+    cluster.stop(1).await;
+    cluster.start(&[2]).await;
+    operator.run("echo in-its-place | vltava produce t");
+    cluster.start(&[1]).await;
+    let condition = operator.wait_for("truncated-committed").await;
+    let output = operator.run_all_commands(&condition);
+    assert!(output.contains("acknowledged") && !output.contains("on-both"), "{output}");
+    operator.wait_until_cleared("truncated-committed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stray_log_is_read_and_dismissed_by_the_commands() {
+    let mut node = start_node(&[]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create t && echo value | vltava produce t");
+    node.stop();
+    let stray = node.data().join(format!("t-0.{}-stray", "ab".repeat(16)));
+    operator.run(&format!("cp -r {} {}", node.data().join("t-0").display(), stray.display()));
+    node.start().await;
+    operator.run_all_commands(&operator.wait_for("stray-log").await);
+    operator.wait_until_cleared("stray-log").await;
+    assert!(!stray.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_names_the_leader_that_it_cannot_reach() {
+    let cluster = TestCluster::separate(1, 2).proxied().set("vltava.failure.detection.timeout.ms", "0").start().await;
+    let operator = Operator::of(cluster.bootstrap_servers());
+    operator.run("vltava topics create t --replica-assignment 1:2 && echo first | vltava produce t");
+    cluster.replication_proxy(1).pause();
+    let condition = operator.wait_for("leader-unreachable").await;
+    assert_eq!((&condition["reporter"], &condition["subject"]["node"]), (&"broker 2".into(), &1.into()));
+    cluster.replication_proxy(1).resume();
+    operator.wait_until_cleared("leader-unreachable").await;
+    operator.run("echo second | vltava produce t && vltava cluster health --wait 60 --ignore disk-low,disk-full");
+}

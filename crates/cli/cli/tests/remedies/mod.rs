@@ -1,0 +1,115 @@
+//! Each test causes a condition, runs the commands of its remedy as an operator would paste them, and sees work continue.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests run the program and touch real files")]
+
+mod logs;
+mod mirrors;
+mod nodes;
+mod queues;
+mod state;
+mod services;
+mod store;
+mod table;
+
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use testkit::{BrokerProcess, eventually};
+
+const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
+/// Each look starts a process.
+const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Starts a single node with these keys. It keeps its log.
+async fn start_node(set: &[(&str, &str)]) -> BrokerProcess {
+    let mut process = BrokerProcess::prepare(Path::new(VLTAVA), set).keeping_log();
+    process.format();
+    process.start().await;
+    process
+}
+
+/// A shell in which `vltava` reaches one cluster. It needs a runtime with several threads.
+struct Operator {
+    bootstrap: String,
+}
+
+/// A command that keeps running until this is dropped.
+struct Background(Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Operator {
+    fn of(bootstrap: impl ToString) -> Operator {
+        Operator { bootstrap: bootstrap.to_string() }
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let directory = Path::new(VLTAVA).parent().unwrap().display();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", line]).env("VLTAVA_BROKERS", &self.bootstrap).stdin(Stdio::null());
+        shell.env("PATH", format!("{directory}:{}", std::env::var("PATH").unwrap_or_default()));
+        shell
+    }
+
+    /// Runs a command line, which may fail.
+    fn try_run(&self, line: &str) -> Output {
+        tokio::task::block_in_place(|| self.shell(line).output()).unwrap()
+    }
+
+    /// Runs a command line that must succeed, and returns its standard output.
+    fn run(&self, line: &str) -> String {
+        let output = self.try_run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Starts a command line that does not end by itself.
+    fn spawn(&self, line: &str) -> Background {
+        Background(self.shell(&format!("exec {line}")).stdout(Stdio::null()).spawn().unwrap())
+    }
+
+    /// The conditions with this name. `None` if a broker did not respond.
+    fn conditions(&self, name: &str) -> Option<Vec<Value>> {
+        let output = self.try_run(&format!("vltava cluster conditions --name {name} --json"));
+        let document: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let found = document["conditions"].as_array()?.clone();
+        (output.status.success() || !found.is_empty()).then_some(found)
+    }
+
+    /// Waits for a condition, and returns its JSON.
+    async fn wait_for(&self, name: &str) -> Value {
+        let mut found = None;
+        eventually(&format!("{name} is raised"), async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            found = self.conditions(name).and_then(|all| all.into_iter().next());
+            found.is_some()
+        })
+        .await;
+        found.unwrap()
+    }
+
+    async fn wait_until_cleared(&self, name: &str) {
+        eventually(&format!("{name} is cleared"), async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.conditions(name).is_some_and(|all| all.is_empty())
+        })
+        .await;
+    }
+
+    /// Runs the remedy's first command, and returns its output.
+    fn run_command(&self, condition: &Value) -> String {
+        self.run(condition["command"].as_str().unwrap())
+    }
+
+    /// Runs all commands of the remedy in their order, and returns their output.
+    fn run_all_commands(&self, condition: &Value) -> String {
+        condition["remedy"].as_str().unwrap().split('`').skip(1).step_by(2).map(|line| self.run(line)).collect()
+    }
+}

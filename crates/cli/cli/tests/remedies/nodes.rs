@@ -1,0 +1,171 @@
+//! The conditions of a node: its limits, its listeners and its membership.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde_json::Value;
+use testkit::{
+    Authority, BrokerProcess, Client, IdentityProvider, TestCluster, eventually, free_port, produce_request,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use wire::{ApiVersionsRequest, FindCoordinatorRequest};
+
+use super::{Operator, VLTAVA, start_node};
+
+async fn metrics(port: u16) -> String {
+    let (mut socket, mut page) = (TcpStream::connect(("127.0.0.1", port)).await.unwrap(), String::new());
+    socket.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").await.unwrap();
+    socket.read_to_string(&mut page).await.unwrap();
+    page
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_internal_topic_appears_everywhere_and_its_command_starts_the_coordinator() {
+    const NAME: &str = "internal-topic-missing";
+    let port = free_port();
+    let listener = format!("127.0.0.1:{port}");
+    let node = start_node(&[("offsets.topic.replication.factor", "3"), ("vltava.metrics.listener", &listener)]).await;
+    let (operator, mut client) = (Operator::of(node.address()), Client::connect(node.address()).await);
+    let find = FindCoordinatorRequest { key: "g".into(), ..FindCoordinatorRequest::default() };
+    assert_ne!(client.ask(2, &find).await.error_code, 0);
+
+    let condition = operator.wait_for(NAME).await;
+    let series = format!("vltava_condition{{name=\"{NAME}\",severity=\"error\"}}");
+    assert!(metrics(port).await.contains(&format!("{series} 1\n")));
+    let health = operator.try_run("vltava cluster health --json");
+    assert_eq!(health.status.code(), Some(3));
+    let health: Value = serde_json::from_slice(&health.stdout).unwrap();
+    let finding = health["findings"].as_array().unwrap().iter().find(|it| it["check"] == NAME).unwrap();
+    assert_eq!((&finding["since_ms"], &finding["remedy"]), (&condition["since_ms"], &condition["remedy"]));
+    assert!(operator.run("vltava cluster describe").contains(condition["command"].as_str().unwrap()));
+
+    operator.run_command(&condition);
+    eventually("the group has a coordinator", async || client.ask(2, &find).await.error_code == 0).await;
+    operator.wait_until_cleared(NAME).await;
+    assert!(metrics(port).await.contains(&format!("{series} 0\n")));
+    assert!(operator.run("vltava topics describe __consumer_offsets").contains("cleanup.policy=compact"));
+    eventually("the end is logged", async || node.log().contains("cleared")).await;
+    assert_eq!(node.log().lines().filter(|line| line.contains(NAME)).count(), 2, "{}", node.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_at_a_limit_restarts_with_a_higher_one() {
+    let mut node = start_node(&[("vltava.max.partitions", "8")]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create first --partitions 8");
+    assert!(!operator.try_run("vltava topics create second").status.success());
+    let condition = operator.wait_for("limit-reached").await;
+    node.stop();
+    let _restarted = operator.spawn(condition["command"].as_str().unwrap());
+    operator.wait_until_cleared("limit-reached").await;
+    operator.run("vltava topics create second");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejected_connections_are_accepted_after_the_command() {
+    let node = start_node(&[("max.connections.per.ip", "12")]).await;
+    let accepted = async || {
+        let mut clients = Vec::new();
+        for _ in 0..16 {
+            let mut client = Client::connect(node.address()).await;
+            clients.extend(client.try_ask(0, &ApiVersionsRequest::default()).await.is_ok().then_some(client));
+        }
+        clients.len()
+    };
+    let operator = Operator::of(node.address());
+    let mut found = None;
+    eventually("the rejection is reported", async || {
+        assert!(accepted().await < 16);
+        tokio::time::sleep(super::LOOK_INTERVAL).await;
+        found = operator.conditions("connections-rejected").and_then(|all| all.into_iter().next());
+        found.is_some()
+    })
+    .await;
+    operator.run_command(&found.unwrap());
+    eventually("all are accepted", async || accepted().await == 16).await;
+    operator.wait_until_cleared("connections-rejected").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_without_file_descriptors_restarts_with_more() {
+    const LIMIT: usize = 128;
+    let mut node = BrokerProcess::prepare(Path::new(VLTAVA), &[("vltava.durability", "kafka")]).with_open_files(LIMIT);
+    node.format();
+    node.start().await;
+    let operator = Operator::of(node.address());
+    operator.run(&format!("vltava topics create t --partitions {LIMIT}"));
+    let written = async |address| {
+        let (mut client, mut count) = (Client::connect(address).await, 0);
+        for partition in 0..LIMIT as i32 {
+            let response = client.ask(9, &produce_request("t", partition, &["v"])).await;
+            count += usize::from(response.responses[0].partition_responses[0].error_code == 0);
+        }
+        count
+    };
+    let mut found = None;
+    eventually("the shortage is reported", async || {
+        written(node.address()).await;
+        found = operator.conditions("open-files-low").and_then(|all| all.into_iter().next());
+        found.is_some()
+    })
+    .await;
+    node.stop();
+    let _restarted = operator.spawn(found.unwrap()["command"].as_str().unwrap());
+    operator.wait_until_cleared("open-files-low").await;
+    eventually("all partitions are written", async || written(node.address()).await == LIMIT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expiring_certificate_is_cleared_by_a_new_file() {
+    let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("server.pem").display().to_string();
+    let write = |(key, certificate): (String, String)| std::fs::write(&file, key + &certificate).unwrap();
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    write(authority.issue_until("localhost", now + 86_400));
+    let set = [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &file)];
+    let mut node = BrokerProcess::prepare_with(Path::new(VLTAVA), &["PLAINTEXT", "SSL", "CONTROLLER"], &set);
+    node.format();
+    node.start().await;
+    let operator = Operator::of(node.address());
+    let condition = operator.wait_for("certificate-expiring").await;
+    assert!(condition["cause"].as_str().unwrap().contains(&file), "{condition}");
+    write(authority.issue_until("localhost", now + 365 * 86_400));
+    operator.run_command(&condition);
+    operator.wait_until_cleared("certificate-expiring").await;
+    Client::connect_tls(node.address_of("SSL"), authority.client(None)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_keys_that_cannot_be_loaded_are_reported_until_the_provider_responds() {
+    let provider = IdentityProvider::start().await;
+    provider.answer_instead(Some("not a key set"));
+    let set =
+        [("allow.everyone.if.no.acl.found", "true"), ("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "200")];
+    let broker = provider.broker(&set).await;
+    let operator = Operator::of(broker.address());
+    let condition = operator.wait_for("token-keys-failing").await;
+    assert!(operator.run_command(&condition).contains(&provider.keys_url()));
+    provider.answer_instead(None);
+    operator.wait_until_cleared("token-keys-failing").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_reports_its_absent_controller_and_its_unregistration() {
+    let mut cluster = TestCluster::separate(1, 1).set("broker.heartbeat.interval.ms", "200");
+    cluster = cluster.set("broker.session.timeout.ms", "3000");
+    let mut cluster = cluster.start().await;
+    let (controller, operator) = (cluster.controllers()[0], Operator::of(cluster.bootstrap_servers()));
+    cluster.stop(controller).await;
+    let condition = operator.wait_for("controller-failing").await;
+    cluster.start(&[controller]).await;
+    operator.run_command(&condition);
+    operator.wait_until_cleared("controller-failing").await;
+
+    operator.run("vltava cluster unregister 1");
+    let series = "vltava_condition{name=\"broker-unregistered\",severity=\"error\"}";
+    eventually("the broker knows", async || cluster.metric(1, series) == Some(1.0)).await;
+    cluster.restart(1).await;
+    operator.run("vltava topics create t");
+    assert_eq!(cluster.metric(1, series), Some(0.0));
+}

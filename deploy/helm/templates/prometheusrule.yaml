@@ -1,0 +1,13 @@
+{{- if (.Values.prometheusRule).enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "vltava.metadata" (list . "") | nindent 2 }}
+    {{- with .Values.prometheusRule.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  {{- /* Each release installs its own rules, so they select only the metrics of its pods. */}}
+  {{- $scope := printf "namespace=\"%s\",pod=~\"%s-.*\"" .Release.Namespace (include "vltava.name" .) }}
+  {{- .Files.Get "files/alerts.yaml" | replace "job!=\"\"" $scope | nindent 2 }}
+{{- end }}
