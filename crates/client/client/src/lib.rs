@@ -99,6 +99,7 @@ mod coordinator_link;
 mod fetch_records;
 mod group;
 mod isolation;
+mod long_wait;
 mod producer;
 mod share;
 mod together;
@@ -117,6 +118,8 @@ pub use coordinator_link::{CoordinatorError, CoordinatorLink};
 pub use fetch_records::FetchedRecords;
 pub use group::{CommittedOffset, ConsumerGroupMetadata};
 pub use isolation::IsolationLevel;
+#[doc(hidden)]
+pub use long_wait::LongWait;
 pub use producer::*;
 pub use share::{AcknowledgeError, ShareConsumer, ShareRecord};
 pub use types::{ErrorCode, TopicPartition, Uuid};

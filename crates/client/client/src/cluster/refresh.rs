@@ -19,6 +19,7 @@ use wire::{DescribeClusterRequest, MetadataRequest};
 use super::{Broker, Interest, NoMetadata, Shared};
 use crate::config::RecoveryStrategy;
 use crate::connection::{ConnectError, ConnectFailure, RequestError, ServerKind};
+use crate::long_wait::LongWait;
 use crate::together::Boxed;
 
 /// In DescribeCluster, the nodes that are asked for: controllers.
@@ -33,6 +34,7 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
     let pauses = Backoff::new(config.retry_backoff, config.retry_backoff_max);
     let (mut progress, mut distance) = (Progress::new(), Distance::new(config.retry_backoff));
     let mut first_attempt = None;
+    let mut wait = LongWait::default();
     loop {
         let age = tokio::time::sleep(config.metadata_max_age);
         let idle_since = Instant::now();
@@ -48,11 +50,13 @@ pub(super) async fn keep_fresh(shared: Arc<Shared>) {
             match ask_hedged(&shared, &broker).await {
                 Ok(answer) => {
                     progress.answered(&answer);
+                    wait.succeeded();
                     break shared.take_answer(&answer);
                 }
                 Err(error) => {
                     failures += 1;
                     tracing::debug!(%error, failures, "metadata refresh failed");
+                    wait.failed("fetch the cluster's metadata", &error);
                     progress.failed(&broker, &error);
                     if progress.must_rebootstrap(&shared, &error) {
                         shared.rebootstrap();

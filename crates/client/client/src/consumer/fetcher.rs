@@ -24,6 +24,7 @@ use crate::admin::OffsetSpec;
 use crate::cluster::{Cluster, Node, Purpose};
 use crate::config::{ConsumerConfig, OffsetReset};
 use crate::connection::{Connection, Outcome, Reply, RequestError};
+use crate::long_wait::LongWait;
 
 /// The last version that names topics; later ones use ids.
 const NAMES_UNTIL: i16 = 12;
@@ -52,6 +53,7 @@ struct BrokerFetch {
     session: Session,
     busy: bool,
     connecting: bool,
+    wait: LongWait,
     connection: Option<Connection>,
 }
 
@@ -237,9 +239,13 @@ impl Fetcher {
         let broker = self.brokers.entry(node).or_default();
         broker.connecting = false;
         match outcome {
-            Ok(connection) => broker.connection = Some(connection),
+            Ok(connection) => {
+                broker.connection = Some(connection);
+                broker.wait.succeeded();
+            }
             Err(error) => {
                 tracing::debug!(node, %error, "cannot reach a partition leader");
+                broker.wait.failed("connect to a partition leader", &error);
                 // Partitions that were sent to this replica go back to their leaders.
                 for reading in readings.values_mut() {
                     reading.preferred.take_if(|(preferred, _)| *preferred == node);

@@ -14,6 +14,7 @@ use super::protocol::{Subscription, assignment_from_bytes, assignment_to_bytes};
 use crate::classic_member::MemberError;
 use crate::config::AssignmentStrategy;
 use crate::coordinator_link::CoordinatorError;
+use crate::long_wait::LongWait;
 
 /// Another member's data is not that of a consumer.
 const MALFORMED: MemberError = MemberError::Rejected(ErrorCode::InconsistentGroupProtocol);
@@ -22,9 +23,13 @@ impl ClassicTask {
     /// Joins, whatever it takes; `false` where the group does not take this member.
     pub(super) async fn join(&mut self, mut wish: Wish) -> bool {
         let mut failures = 0;
+        let mut wait = LongWait::default();
         let (code, message) = loop {
             match self.attempt(&wish).await {
-                Ok(()) => return true,
+                Ok(()) => {
+                    wait.succeeded();
+                    return true;
+                }
                 Err(MemberError::Rebalance) => {}
                 Err(MemberError::Lost(code)) => {
                     self.forget_membership(false);
@@ -35,6 +40,7 @@ impl ClassicTask {
                 }
                 Err(MemberError::Retriable(error)) => {
                     tracing::debug!(group = %self.membership.group, %error, "could not join the group");
+                    wait.failed("join the group", &format_args!("{}: {error}", self.membership.group));
                     failures += 1;
                     tokio::time::sleep(self.membership.cluster.retry_pause(failures)).await;
                 }

@@ -28,6 +28,7 @@ use super::membership::{LEAVE_TIMEOUT, Membership, Notice, Order, Wish};
 use crate::cluster::{CoordinatorKind, NoCoordinator, Purpose};
 use crate::connection::{Reply, api_versions_request};
 use crate::group::ConsumerGroupMetadata;
+use crate::long_wait::LongWait;
 use crate::together::Boxed;
 
 /// Instead of a member's epoch: it joins, it leaves, or it is static and means to come back.
@@ -57,6 +58,7 @@ pub(super) struct Reconciler {
     offers: u64,
     /// Attempts that have failed since the last answer.
     failures: u32,
+    wait: LongWait,
 }
 
 /// What a member says of itself.
@@ -86,6 +88,7 @@ impl Reconciler {
             offered: None,
             offers: 0,
             failures: 0,
+            wait: LongWait::default(),
         }
     }
 
@@ -190,10 +193,13 @@ impl Reconciler {
     fn hear(&mut self, beat: Beat) -> Option<Instant> {
         let (code, message) = match beat.outcome {
             Ok(answer) => match ErrorCode::from_code(answer.error_code) {
-                ErrorCode::None => return Some(self.take(beat.said, beat.sent, answer)),
+                ErrorCode::None => {
+                    self.wait.succeeded();
+                    return Some(self.take(beat.said, beat.sent, answer));
+                }
                 code => (code, answer.error_message.map(String::from)),
             },
-            Err(Ok(error)) if error.is_retriable() => return Some(self.try_again()),
+            Err(Ok(error)) if error.is_retriable() => return Some(self.try_again(&error)),
             Err(Ok(error)) => (error.code().unwrap_or(ErrorCode::UnknownServerError), Some(error.to_string())),
             Err(Err(refusal)) => refusal,
         };
@@ -204,10 +210,10 @@ impl Reconciler {
                 None
             }
             // Nothing is lost by somebody who has not joined yet. A group that cannot be found then is one of another kind.
-            ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Some(self.try_again()),
+            ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Some(self.try_again(&code)),
             // Somebody may give the right. The program hears from the metadata which topic it is.
-            ErrorCode::TopicAuthorizationFailed => Some(self.try_again()),
-            code if code.is_retriable() => Some(self.try_again()),
+            ErrorCode::TopicAuthorizationFailed => Some(self.try_again(&code)),
+            code if code.is_retriable() => Some(self.try_again(&code)),
             code => {
                 self.membership.tell(Notice::Failed(self.membership.refused(code, message)));
                 None
@@ -216,7 +222,8 @@ impl Reconciler {
     }
 
     /// What the coordinator has understood is not known: it is told everything again.
-    fn try_again(&mut self) -> Instant {
+    fn try_again(&mut self, cause: &dyn std::fmt::Display) -> Instant {
+        self.wait.failed("send heartbeats to the group", &format_args!("{}: {cause}", self.membership.group));
         self.known = None;
         self.failures += 1;
         self.membership.forget_coordinator();

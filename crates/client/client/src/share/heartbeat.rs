@@ -13,6 +13,7 @@ use super::{Assignment, LEAVE_TIMEOUT, Member, Topics};
 use crate::cluster::refusal_of;
 use crate::consumer::ConsumerError;
 use crate::coordinator_link::{CoordinatorError, CoordinatorLink};
+use crate::long_wait::LongWait;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
@@ -32,6 +33,7 @@ struct Heartbeats {
     /// Heartbeats since the subscription was confirmed.
     successes: u32,
     failures: u32,
+    wait: LongWait,
 }
 
 /// Runs until the consumer drops the sender of `topics`, and then leaves the group.
@@ -41,8 +43,16 @@ pub(super) async fn run(
     assignment: watch::Sender<Assignment>,
 ) {
     let link = CoordinatorLink { cluster: member.cluster.clone(), group: member.group_id.as_str().into() };
-    let mut task =
-        Heartbeats { member, link, assignment, epoch: JOIN_EPOCH, confirmed: None, successes: 0, failures: 0 };
+    let mut task = Heartbeats {
+        member,
+        link,
+        assignment,
+        epoch: JOIN_EPOCH,
+        confirmed: None,
+        successes: 0,
+        failures: 0,
+        wait: LongWait::default(),
+    };
     loop {
         let subscription = topics.borrow_and_update().clone();
         let is_stalled = task.member.last_poll.lock().elapsed() > task.member.config.max_poll_interval;
@@ -71,6 +81,7 @@ impl Heartbeats {
                     Some(ErrorCode::GroupIdNotFound) => self.epoch != JOIN_EPOCH,
                     _ => false,
                 };
+                self.wait.failed("send heartbeats to the share group", &error);
                 if is_fenced {
                     self.reset();
                 } else if !is_retriable(&error) {
@@ -80,6 +91,7 @@ impl Heartbeats {
                 return self.member.cluster.retry_pause(self.failures);
             }
         };
+        self.wait.succeeded();
         if response.assignment.is_some() || self.assignment.borrow().is_err() {
             let assigned = response.assignment.unwrap_or_default().topic_partitions.into_iter();
             let assigned = assigned.map(|topic| (topic.topic_id, topic.partitions)).collect();

@@ -22,6 +22,7 @@ use super::{Member, PartitionId, Partitions, acquired};
 use crate::cluster::{Node, Purpose, refusal_of};
 use crate::connection::{Connection, RequestError};
 use crate::consumer::ConsumerError;
+use crate::long_wait::LongWait;
 
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
@@ -68,6 +69,7 @@ struct Session {
     state: State,
     fetches: u64,
     failures: u32,
+    wait: LongWait,
 }
 
 /// What ends with the broker's session.
@@ -89,7 +91,8 @@ pub(super) async fn run(
     mut commands: mpsc::UnboundedReceiver<Command>,
     results: mpsc::UnboundedSender<FetchResult>,
 ) {
-    let mut session = Session { member, node, state: State::default(), fetches: 0, failures: 0 };
+    let mut session =
+        Session { member, node, state: State::default(), fetches: 0, failures: 0, wait: LongWait::default() };
     let mut flush_at = None;
     loop {
         let command = if session.state.pending.is_empty() && session.state.renewals.is_empty() {
@@ -204,6 +207,7 @@ impl Session {
         self.failures = if errors.is_empty() { 0 } else { self.failures.saturating_add(1) };
         if let Some(error) = errors.first() {
             tracing::debug!(node = self.node, %error, "share fetch failed");
+            self.wait.failed("fetch from a partition leader", &format_args!("broker {}: {error}", self.node));
             let cluster = &self.member.cluster;
             if self.failures > 1 {
                 cluster.refresh_stale()
@@ -214,6 +218,8 @@ impl Session {
                 let backoff = Backoff::new(FIRST_RETRY_PAUSE, cluster.config().retry_backoff);
                 sleep(backoff.delay(self.failures, cluster.random().next_u64())).await;
             }
+        } else {
+            self.wait.succeeded();
         }
         FetchResult { node: self.node, records, error: errors.into_iter().find(|error| !is_retriable(error)) }
     }

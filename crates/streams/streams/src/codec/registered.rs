@@ -178,7 +178,7 @@ async fn retried<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> 
     loop {
         match request().await {
             Err(error) if error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {
-                tracing::warn!(%error, "retrying")
+                tracing::warn!(%error, "a request to the Schema Registry failed; retrying")
             }
             result => return result,
         }

@@ -86,14 +86,20 @@ impl Fault {
                 | SaslAuthenticationFailed
                 | InvalidCommitOffsetSize
                 | InvalidConfig
+                | InvalidGroupId
+                | InvalidPartitions
                 | InvalidRecord
                 | InvalidReplicationFactor
+                | InvalidRequiredAcks
                 | InvalidTimestamp
+                | InvalidTopicException
                 | InvalidTransactionTimeout
                 | MessageTooLarge
                 | OffsetMetadataTooLarge
                 | PolicyViolation
                 | RecordListTooLarge
+                | UnsupportedCompressionType
+                | UnsupportedSaslMechanism
                 | UnsupportedVersion,
             ) => Fault::rejected(error),
             _ => Fault::Retry(error.to_string()),

@@ -64,6 +64,13 @@ async fn provider(visit: &Visit) -> Discovered {
         return found.clone();
     }
     let found = Provider::discover(settings).await.map(Arc::new);
+    match (&found, last.as_ref().is_some_and(|(last, _)| last.is_err())) {
+        (Err(error), false) => {
+            tracing::warn!(reason = ?error.message, "OIDC discovery fails, so nobody can log in with it")
+        }
+        (Ok(_), true) => tracing::info!("OIDC discovery works again"),
+        _ => {}
+    }
     let lifetime = if found.is_ok() { DISCOVERY_LIFETIME } else { RETRY_INTERVAL };
     *last = Some((found.clone(), shared.clock.monotonic() + lifetime));
     found
@@ -156,6 +163,9 @@ impl Renewal {
         loop {
             match self.attempt(client, clock).await {
                 Err(error) if error.status.is_server_error() => {
+                    if backoff.failures() == 0 {
+                        tracing::warn!(reason = ?error.message, "cannot renew a console session; retrying until it expires");
+                    }
                     tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await
                 }
                 result => {

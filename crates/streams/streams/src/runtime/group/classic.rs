@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use streams_plan::{Assignment, TaskId};
 use tokio::time::Instant;
 use types::Backoff;
-use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, MemberError};
+use vltava_client::{AdminConfig, ClassicMember, ErrorCode, Execution, LongWait, MemberError};
 use wire::JoinGroupResponse;
 
 use super::{MAX_RETRY_BACKOFF, Member, RETRY_BACKOFF};
@@ -67,6 +67,7 @@ struct Classic<'a> {
     admin: Admin,
     group: ClassicMember,
     backoff: Backoff,
+    wait: LongWait,
     /// A hash of the topics that each sub-topology uses.
     topology: u32,
     attempt: u64,
@@ -80,7 +81,7 @@ pub(super) async fn run(member: &mut Member) -> Result<(), Fault> {
     let group = member.link.classic_member(PROTOCOL_TYPE, config.session_timeout, config.max_poll_interval);
     let group = member.classic.insert(group.with_instance_id(&member.id)).clone();
     let backoff = Backoff::new(RETRY_BACKOFF, MAX_RETRY_BACKOFF);
-    let mut classic = Classic { member, admin, group, backoff, topology, attempt: 0 };
+    let mut classic = Classic { member, admin, group, backoff, wait: LongWait::default(), topology, attempt: 0 };
     let mut is_restart = true;
     loop {
         let Some((joined, assigned)) = classic.rebalance().await? else { continue };
@@ -142,6 +143,7 @@ impl Classic<'_> {
     async fn check<T>(&mut self, result: Result<T, MemberError>) -> Result<Option<T>, Fault> {
         if !matches!(result, Err(MemberError::Retriable(_))) {
             self.backoff.reset();
+            self.wait.succeeded();
         }
         match result {
             Ok(value) => return Ok(Some(value)),
@@ -149,6 +151,7 @@ impl Classic<'_> {
             Err(MemberError::Lost(code)) => self.member.lose(code).await,
             Err(MemberError::Retriable(reason)) => {
                 tracing::debug!(reason, "cannot reach the group coordinator");
+                self.wait.failed(super::REACH_COORDINATOR, &reason);
                 tokio::time::sleep(self.backoff.next_delay(jitter())).await;
             }
             Err(MemberError::Rejected(code @ ErrorCode::FencedInstanceId)) => {

@@ -14,7 +14,7 @@ use streams_plan::Assignment;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use types::Backoff;
-use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, ErrorCode, TopicPartition};
+use vltava_client::{ClassicMember, CommittedOffset, ConsumerGroupMetadata, ErrorCode, LongWait, TopicPartition};
 use wire::offset_commit_request::{Partition, Topic};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, Request};
 
@@ -26,6 +26,8 @@ use super::{GroupProtocol, StreamsError};
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The operation in the log line about a long wait.
+const REACH_COORDINATOR: &str = "reach the group coordinator";
 /// The last version of OffsetCommit that names topics. Streams groups need at least this one.
 const OFFSET_COMMIT_VERSION: i16 = 9;
 /// How often a commit is sent again with a newer member epoch.
@@ -191,16 +193,25 @@ async fn send_counted<R: Request>(
     retries: &mut u64,
 ) -> Result<(ErrorCode, R::Response), Fault> {
     let mut backoff = Backoff::new(RETRY_BACKOFF / 4, MAX_RETRY_BACKOFF);
+    let mut wait = LongWait::default();
     loop {
-        match link.send(request, max_version, timeout).await.map_err(Fault::from) {
+        let cause = match link.send(request, max_version, timeout).await.map_err(Fault::from) {
             Ok(response) => match ErrorCode::from_code(code(&response)) {
-                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => link.forget(),
-                ErrorCode::CoordinatorLoadInProgress | ErrorCode::RequestTimedOut => {}
-                code => return Ok((code, response)),
+                code @ (ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => {
+                    link.forget();
+                    code.to_string()
+                }
+                code @ (ErrorCode::CoordinatorLoadInProgress | ErrorCode::RequestTimedOut) => code.to_string(),
+                code => {
+                    wait.succeeded();
+                    return Ok((code, response));
+                }
             },
-            Err(Fault::Retry(reason)) => tracing::debug!(reason, "cannot reach the group coordinator"),
+            Err(Fault::Retry(reason)) => reason,
             Err(fault) => return Err(fault),
-        }
+        };
+        tracing::debug!(cause, "cannot reach the group coordinator");
+        wait.failed(REACH_COORDINATOR, &cause);
         *retries += 1;
         tokio::time::sleep(backoff.next_delay(jitter())).await;
     }

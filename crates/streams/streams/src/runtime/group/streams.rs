@@ -8,7 +8,7 @@ use std::time::Duration;
 use streams_plan::{Assignment, Subtopology, TaskId};
 use tokio::time::Instant;
 use types::Backoff;
-use vltava_client::{AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution};
+use vltava_client::{AdminConfig, ConfigChange, ConfigResource, CoordinatorError, ErrorCode, Execution, LongWait};
 use wire::streams_group_heartbeat_request as request;
 use wire::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
@@ -40,15 +40,20 @@ const MIN_HEARTBEAT_INTERVAL_MS: i32 = 10;
 /// Runs the membership. Returns a reason if the member cannot use a streams group.
 pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
+    let mut wait = LongWait::default();
     while let Err(error) = member.link.version::<StreamsGroupHeartbeatRequest>(0).await {
         if matches!(&error, CoordinatorError::Request(cause) if cause.code() == Some(ErrorCode::UnsupportedVersion)) {
             return Ok("the brokers do not support streams groups".to_owned());
         }
         match Fault::from(error) {
-            Fault::Retry(_) => tokio::time::sleep(backoff.next_delay(jitter())).await,
+            Fault::Retry(cause) => {
+                wait.failed(super::REACH_COORDINATOR, &cause);
+                tokio::time::sleep(backoff.next_delay(jitter())).await;
+            }
             fault => return Err(fault),
         }
     }
+    wait.succeeded();
     let (mut epoch, mut endpoint_epoch, mut missing_since) = (JOIN, 0, None);
     // The thread may have any task of a grant that it has not acknowledged.
     let mut owned = Assignment::default();

@@ -1,0 +1,66 @@
+//! Logs a retry loop that has failed for a long time: once with its cause, and once when it succeeds again.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A leader election or the restart of a broker takes less.
+const LOG_AFTER: Duration = Duration::from_secs(10);
+/// After a longer gap, the loop was idle, and its next failure begins a new series.
+const MAX_GAP: Duration = Duration::from_secs(600);
+
+/// The failures of one operation since its last success. Vltava's other libraries use it too; it is not a stable API.
+#[derive(Debug, Default)]
+pub struct LongWait(Option<Series>);
+
+#[derive(Debug)]
+struct Series {
+    first: Instant,
+    last: Instant,
+    /// The operation, once it has been logged.
+    logged: Option<&'static str>,
+}
+
+impl LongWait {
+    /// Counts a failure, and returns whether it was logged. `operation` follows "cannot" in the log line.
+    pub fn failed(&mut self, operation: &'static str, cause: &dyn Display) -> bool {
+        let now = Instant::now();
+        self.0.take_if(|series| series.logged.is_none() && now - series.last > MAX_GAP);
+        let series = self.0.get_or_insert(Series { first: now, last: now, logged: None });
+        series.last = now;
+        let waited = now - series.first;
+        let is_due = series.logged.is_none() && waited >= LOG_AFTER;
+        if is_due {
+            series.logged = Some(operation);
+            tracing::warn!(%cause, seconds = waited.as_secs(), "cannot {operation}; still retrying");
+        }
+        is_due
+    }
+
+    /// Ends the series.
+    pub fn succeeded(&mut self) {
+        if let Some(Series { first, logged: Some(operation), .. }) = self.0.take() {
+            tracing::info!(seconds = first.elapsed().as_secs(), "can {operation} again");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_series_is_logged_and_only_once() {
+        let mut wait = LongWait::default();
+        for _ in 0..2 {
+            let mut logged = Vec::new();
+            for gap in [Duration::ZERO, MAX_GAP * 2, LOG_AFTER / 2, LOG_AFTER / 2, LOG_AFTER] {
+                tokio::time::advance(gap).await;
+                logged.push(wait.failed("connect", &"refused"));
+            }
+            assert_eq!(logged, [false, false, false, true, false]);
+            wait.succeeded();
+        }
+    }
+}
