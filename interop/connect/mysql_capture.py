@@ -2,6 +2,8 @@
 
 import json
 import os
+import shlex
+import subprocess
 from collections.abc import Callable
 
 from connect import mysql_ddl, mysql_edges, mysql_failures
@@ -9,9 +11,9 @@ from connect.crashes import QUICK_RECOVERY
 from connect.mysql_failures import TABLE
 from connect.mysql_servers import Pipeline, Session, manual, numbers
 from connect.mysql_tables import LOSSLESS, Generator, Table
-from harness.environment import IS_LONG
+from harness.environment import IS_LONG, VLTAVA
 from harness.expectations import expect
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 
 SEED = int(os.environ.get("SEED") or 1)
 SETTINGS = {**QUICK_RECOVERY, "key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false",
@@ -158,6 +160,31 @@ def warnings(it: Pipeline) -> None:
         it.shows(text)
 
 
+def truncated(it: Pipeline) -> None:
+    """A skipped TRUNCATE stays in the status through a restart, until a command of its remedy ends it."""
+    def conditions() -> list[dict[str, str]]:
+        connector = it.worker.call("GET", f"/connectors/{it.name}/status")["connector"]
+        return list(connector.get("conditions", []))
+
+    def run(command: str) -> None:
+        subprocess.run([str(VLTAVA), *shlex.split(command)[1:]], check=True, timeout=TIMEOUT_SECONDS)
+
+    it.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); "
+           "CREATE TABLE s (id varchar(64) PRIMARY KEY, type varchar(32), data text); GRANT INSERT ON s TO capture")
+    it.stream({"signal.data.collection": f"{it.name}.s"})
+    it.sql("INSERT INTO t VALUES (1); TRUNCATE t; TRUNCATE u; INSERT INTO t VALUES (2)")
+    it.catch_up()
+    it.stop()
+    it.stream()
+    it.shows("t (truncate)")
+    it.snapshot(f"{it.name}.t", "--wait", "--filter", "id > 5").check_returncode()
+    of_t, of_u = conditions()
+    run(of_t["command"])
+    wait_for("the end of the first difference", lambda: conditions() == [of_u])
+    run(of_u["remedy"].split("`")[3])
+    expect(not conditions() and "truncate)" not in json.dumps(it.task()), str(it.task()))
+
+
 def formats(it: Pipeline) -> None:
     """Compression, rows above 16 MB, hidden columns, tagged GTIDs, domains and files without checksums are read."""
     it.sql(f"""{TABLE}; CREATE TABLE big (id int PRIMARY KEY, b longblob, n int);
@@ -233,6 +260,6 @@ def merged_keys(it: Pipeline) -> None:
 
 
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, settings, mysql_failures.purged,
-                                           mysql_edges.swapped]
+                                           mysql_edges.swapped, truncated]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_failures.SCENARIOS]

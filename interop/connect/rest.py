@@ -11,7 +11,7 @@ CONNECT = "org.apache.kafka.connect"
 SOURCE, SINK = (f"{CONNECT}.file.FileStream{kind}Connector" for kind in ["Source", "Sink"])
 # Only the presence of these fields is compared.
 FREE_TEXT = {"version", "commit", "worker_id", "documentation", "trace", "message", "last_modified"}
-ADDITIONAL_FIELDS = {"restart_count", "next_restart_ms", "details", "fingerprint"}
+ADDITIONAL_FIELDS = {"restart_count", "next_restart_ms", "details", "fingerprint", "conditions"}
 
 
 def normalize(body: Any) -> Any:

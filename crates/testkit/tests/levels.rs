@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime"]),
     (1, &["wire", "batch", "config", "observe", "machine", "tasks"]),
-    (2, &["records", "security", "tls", "http-client", "streams-plan", "conditions"]),
+    (2, &["records", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
     (
         3,
         &[
@@ -26,7 +26,7 @@ const LEVELS: &[(u8, &[&str])] = &[
         ],
     ),
     (4, &["client", "http"]),
-    (5, &["formats", "access", "health"]),
+    (5, &["formats", "access", "health", "redrive"]),
     (6, &["replicas", "streams", "registry", "connect-api", "planner"]),
     (7, &["controller", "coordinators", "object-storage", "mirrors", "connect", "connector-support", "console"]),
     (8, &["broker", "change-capture"]),
@@ -210,7 +210,7 @@ fn server_modules_import_from_lower_layers_only() {
 }
 
 const CONNECT: Layers = &[
-    &["error", "files", "job", "plugins", "schema_cache", "secrets"],
+    &["cause", "error", "files", "job", "plugins", "schema_cache", "secrets", "stall"],
     &["converters", "metrics", "providers", "stores"],
     &["offsets", "requests", "transforms"],
     &["tasks"],
@@ -233,7 +233,7 @@ fn connect_modules_import_from_lower_layers_only() {
 const TERMINAL: Layers = &[
     &["screen", "stop"],
     &["output"],
-    &["exit", "parse"],
+    &["conditions", "exit", "parse"],
     &["input"],
     &["pairs", "password"],
     &["login_file", "meta_properties", "profiles"],
@@ -273,7 +273,7 @@ fn command_line_modules_import_from_lower_layers_only() {
 }
 
 const CLIENT: Layers = &[
-    &["group", "isolation", "together"],
+    &["group", "isolation", "long_wait", "together"],
     &["config"],
     &["connection"],
     &["cluster"],

@@ -1,35 +1,9 @@
-//! How conditions are printed: by `vltava cluster conditions`, and below the description of their subject.
+//! Reads the conditions that are printed below the description of their subject.
 
-use conditions::{Active, Subject};
-use terminal::output::{Report, time};
+use conditions::Subject;
+pub use terminal::conditions::{add, print};
+use terminal::output::Report;
 use vltava_client::Admin;
-
-/// A description prints this many. Its JSON has all.
-const MAX_DESCRIBED: usize = 10;
-
-/// Prints one condition.
-pub fn print(report: &mut Report, active: &Active) {
-    report.line(format!("{}: {} ({})", active.severity.name(), active.problem, active.name));
-    if active.subject != Subject::default() {
-        report.line(format!("  subject  {}", active.subject));
-    }
-    report.line(format!("  since    {}", time::format(active.since_ms)));
-    report.line(format!("  cause    {}", active.cause));
-    report.line(format!("  remedy   {}", active.remedy));
-}
-
-/// Adds conditions to a description. Its JSON gets the field `conditions` only if there are any.
-pub fn add(report: &mut Report, conditions: &[Active]) {
-    if conditions.is_empty() {
-        return;
-    }
-    report.line("");
-    conditions.iter().take(MAX_DESCRIBED).for_each(|active| print(report, active));
-    if conditions.len() > MAX_DESCRIBED {
-        report.line(format!("`vltava cluster conditions` lists {} more", conditions.len() - MAX_DESCRIBED));
-    }
-    report.set("conditions", serde_json::to_value(conditions).unwrap_or_default());
-}
 
 /// Reads the conditions of these subjects, and adds them to their description.
 pub async fn describe(admin: &Admin, report: &mut Report, subjects: &[Subject]) {

@@ -1,5 +1,6 @@
 //! What all commands share: connecting to a cluster, profiles, input, output and exit codes.
 
+pub mod conditions;
 pub mod config_file;
 pub mod connect;
 pub mod exit;

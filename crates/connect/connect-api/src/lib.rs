@@ -70,6 +70,7 @@ mod config;
 mod connector;
 mod date_pattern;
 mod names;
+mod observer;
 mod pattern;
 mod record;
 mod sink;
@@ -88,6 +89,7 @@ pub use data::{
 };
 pub use date_pattern::DatePattern;
 pub use names::avro_name;
+pub use observer::{Observer, RetryListener, Retrying};
 pub use pattern::Pattern;
 pub use record::{Data, Header, Record};
 pub use sink::{SinkOffsets, SinkRecord, SinkTask};

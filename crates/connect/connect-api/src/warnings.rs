@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::{Observer, Retrying};
+
 /// The limit on keys with a warning. Beyond it, all keys of the form `SUBJECT (KIND)` with one kind share a warning,
 /// so that many tables with one problem do not hide another problem.
 const MAX_KEYS: usize = 256;
@@ -21,6 +23,7 @@ pub struct Warnings(Arc<Mutex<State>>);
 struct State {
     messages: BTreeMap<String, String>,
     listener: Option<Listener>,
+    observer: Option<Arc<dyn Observer>>,
 }
 
 impl State {
@@ -48,6 +51,44 @@ impl Warnings {
             Some((subject, kind)) => state.add(&format!("others ({kind}"), format_args!("{subject}: {message}")),
             None => state.add(key, message),
         }
+    }
+
+    /// Reports that an event has made the copy differ from its source, such as a skipped TRUNCATE. The worker stores this
+    /// before the task's next offsets, and shows it as a warning and a condition until a user dismisses it.
+    ///
+    /// `table` names what a snapshot must read to repair the copy, if one can. The message must not contain the values of
+    /// records. Without an [`Observer`], this is a [warning](Warnings::warn).
+    #[cold]
+    pub fn copy_differs(&self, key: &str, table: Option<&str>, message: impl Display) {
+        match self.observer() {
+            Some(observer) => observer.copy_differs(key, table, &message.to_string()),
+            None => self.warn(key, message),
+        }
+    }
+
+    /// Reports that a snapshot has read all rows of `table`. It ends the differences from before its request, whose time
+    /// is in milliseconds since 1970.
+    pub fn copied_again(&self, table: &str, requested_ms: i64) {
+        self.observer().inspect(|observer| observer.copied_again(table, requested_ms));
+    }
+
+    /// For a retry loop that holds up the task's records. `operation` follows "cannot", as in "send a request".
+    pub fn retrying(&self, operation: &'static str) -> Retrying {
+        Retrying { observer: self.observer(), operation, is_background: false, listener: None }
+    }
+
+    /// Like [`retrying`](Warnings::retrying), for a side job whose failure does not stop the task.
+    pub fn retrying_in_background(&self, operation: &'static str) -> Retrying {
+        Retrying { is_background: true, ..self.retrying(operation) }
+    }
+
+    /// Passes future retries and differences to `observer`.
+    pub fn observe(&self, observer: Arc<dyn Observer>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).observer = Some(observer);
+    }
+
+    fn observer(&self) -> Option<Arc<dyn Observer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).observer.clone()
     }
 
     /// The warnings so far, by key.

@@ -10,11 +10,13 @@
 //! | What do the config and status topics contain? | `stores` |
 //! | How do records move between a task and Kafka? | `tasks` |
 //! | Where are source offsets kept, and how does a user change offsets? | `offsets`, `offset_admin` |
+//! | When is a condition raised? | `tasks/monitor.rs`, `herder/conditions.rs`, `stall`, `cause` |
 //! | Which plug-ins are there? | `builtin`, `plugins` |
 //! | How are secrets resolved and hidden? | `providers`, `secrets` |
 
 mod builtin;
 mod catalog;
+mod cause;
 mod converters;
 mod error;
 mod files;
@@ -32,6 +34,7 @@ mod requests;
 mod rest;
 mod schema_cache;
 mod secrets;
+mod stall;
 mod stores;
 mod subprocess;
 mod tasks;

@@ -4,38 +4,69 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Owner;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::group::Member;
-use crate::herder::{Health, Herder, Leader, Setup, open_with_retries};
+use crate::herder::{Health, Herder, Leader, Probe, Setup, open_with_retries};
 use crate::{Mode, WorkerError};
 
 /// How long a stopping worker tries to write its last statuses.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs a herder until `setup.stop`. It fails only for what needs the operator.
+/// Runs a worker until `setup.stop`. It fails only for what needs the operator.
 pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
-    let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(&setup)).await else { return Ok(()) };
+    let mut probe = Probe::new(&setup.config).map_err(WorkerError::config)?;
+    let owner = Owner::Group(setup.config.owner_group().to_owned());
+    let reporting = health::conditions::keep_reported(probe.admin.clone(), setup.conditions.clone(), owner);
+    let _reporting = AbortOnDropHandle::new(tokio::spawn(reporting));
+    while !setup.stop.is_cancelled() {
+        run_herder(&setup, &mut probe).await?;
+    }
+    Ok(())
+}
+
+/// Runs a herder until `setup.stop`, or until the cluster becomes a standby. The mirror may then truncate the internal
+/// topics, so the next herder reads them again.
+async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError> {
+    let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(setup, probe)).await else { return Ok(()) };
     let herder = Arc::new(herder.map_err(|error| {
         setup.health.send_replace(Health::Unhealthy(error.to_string()));
         WorkerError::Failed(error.message)
     })?);
     setup.opened.send_replace(Some(herder.clone()));
+    let running = async {
+        tokio::select! {
+            () = setup.stop.cancelled() => {}
+            () = probe.until_standby(&setup.conditions) => {}
+            never = herder.keep_conditions_published() => match never {},
+        }
+    };
     if setup.config.mode == Mode::Standalone {
-        setup.stop.run_until_cancelled(run_alone(&herder)).await;
+        tokio::select! {
+            () = running => {}
+            () = run_alone(&herder) => {}
+        }
         herder.jobs.stop(&herder.jobs.owned()).await;
         return Ok(());
     }
     let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
     tokio::select! {
-        () = setup.stop.cancelled() => {}
-        () = herder.statuses.keep_writing() => {}
+        () = running => {}
+        () = herder.statuses.keep_writing(&setup.conditions) => {}
         never = renew_session_keys(&herder) => match never {},
         never = member.run() => match never {},
     }
-    member.leave().await;
-    let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;
+    if setup.stop.is_cancelled() {
+        member.leave().await;
+        let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;
+    } else {
+        setup.health.send_replace(Health::Starting("The cluster has become a standby.".to_owned()));
+        setup.opened.send_replace(None);
+        member.leave().await;
+    }
     Ok(())
 }
 

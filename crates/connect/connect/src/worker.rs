@@ -15,7 +15,7 @@ use crate::catalog::Catalog;
 use crate::herder::{Existing, Health, Internal, Setup};
 use crate::requests::NewConnector;
 use crate::rest::{self, Service};
-use crate::{Mode, Plugins, WorkerConfig, WorkerError, lifecycle};
+use crate::{Mode, Plugins, WorkerConfig, WorkerError, lifecycle, stall};
 
 /// How often [`Worker::create_connector`] sends its request while the group has no reachable leader.
 const MAX_CREATE_ATTEMPTS: u32 = 60;
@@ -46,13 +46,24 @@ impl Worker {
         let url = advertised_url(&config, bound.listeners())?;
         tracing::info!(url, mode = ?config.mode, "started a Connect worker");
 
+        let conditions = stall::new_conditions(&url);
+        let printed = conditions.clone();
+        config.metrics.collect_with(move |page| printed.print(page));
         let (stop, killed) = (CancellationToken::new(), CancellationToken::new());
         let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
         let (opened, herders) = watch::channel(None);
         let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));
         let server = bound.serve(rest::router(service.clone()), access);
-        let setup =
-            Setup { config, catalog, url: url.clone(), health, opened, stop: stop.clone(), killed: killed.clone() };
+        let setup = Setup {
+            config,
+            catalog,
+            url: url.clone(),
+            conditions,
+            health,
+            opened,
+            stop: stop.clone(),
+            killed: killed.clone(),
+        };
         let (ended, outcome) = watch::channel(None);
         let herder = tokio::spawn(async move { drop(ended.send_replace(Some(lifecycle::run(setup).await))) });
         Ok(Worker {

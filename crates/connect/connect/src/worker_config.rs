@@ -16,6 +16,7 @@ use crate::tasks::TaskSettings;
 /// The directory with the manifests of subprocess connectors.
 pub(crate) const MANIFESTS_KEY: &str = "vltava.connector.manifests";
 const DEFAULT_LISTENER: &str = "http://localhost:8083";
+const DEFAULT_GROUP: &str = "connect-cluster";
 const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 /// The replication factor of the internal topics in a cluster with enough brokers.
 const REPLICATION_FACTOR: usize = 3;
@@ -108,7 +109,7 @@ fn keys(mode: Mode) -> Vec<Key> {
         return keys;
     }
     keys.extend([
-        text("group.id", "connect-cluster"),
+        text("group.id", DEFAULT_GROUP),
         text("exactly.once.source.support", "disabled").one_of(&["disabled", "preparing", "enabled"]),
         int("session.timeout.ms", 1).default("6000"),
         int("heartbeat.interval.ms", 1).default("1000"),
@@ -158,7 +159,10 @@ impl WorkerConfig {
     fn check(mode: Mode, given: &Properties) -> Result<WorkerConfig, WorkerError> {
         let values =
             Config::parse(&[keys(mode), TaskSettings::keys()].concat(), given).map_err(WorkerError::of_keys)?;
-        let (admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
+        let (mut admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
+        if admin.client.client_id.is_empty() {
+            admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
+        }
         let tasks = TaskSettings::parse(values.properties()).map_err(WorkerError::of_keys)?;
         let http = HttpSettings::from_properties(values.properties(), DEFAULT_LISTENER, &admin.client)
             .map_err(WorkerError::config)?;
@@ -231,6 +235,17 @@ impl WorkerConfig {
 
     pub(crate) fn group(&self) -> &str {
         self.values.text("group.id")
+    }
+
+    /// The group whose ACLs decide who sees the worker's conditions. A standalone worker does not join it.
+    pub(crate) fn owner_group(&self) -> &str {
+        Some(self.group()).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP)
+    }
+
+    /// The names of the internal topics, the config topic first. A standalone worker has none.
+    pub(crate) fn topic_names(&self) -> Vec<&str> {
+        let topics = TOPICS.iter().filter(|_| self.mode == Mode::Distributed);
+        topics.map(|(prefix, ..)| self.values.text(&format!("{prefix}.topic"))).collect()
     }
 
     pub(crate) fn session_timeout(&self) -> Duration {

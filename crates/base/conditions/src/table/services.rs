@@ -1,12 +1,93 @@
-//! What Connect and the Schema Registry raise.
+//! What Connect and the Schema Registry raise, and what a node raises about them.
 
 use crate::Kind;
 use crate::Source::Service;
 
 kinds! {
-    /// A connector's task has failed.
+    /// A connector cannot divide its work into tasks, or cannot store their configurations.
+    CONNECTOR_FAILED = Kind::error("connector-failed")
+        .source(Service)
+        .problem("connector {connector} has failed")
+        .remedy(
+            "remove the cause, and run `vltava connect restart {connector} --only-failed --url {url}`; \
+             `vltava connect status {connector} --url {url}` shows the whole error",
+        )
+        .after_seconds(5);
+
+    /// A connector's task has failed. The condition lasts through [automatic restarts](connect-tasks.md#failures-and-restarts)
+    /// until the task works again.
     TASK_FAILED = Kind::error("task-failed")
         .source(Service)
         .problem("tasks of connector {connector} have failed")
-        .remedy("remove the cause, and run `vltava connect restart {connector}`");
+        .remedy(
+            "remove the cause, and run `vltava connect restart {connector} --only-failed --url {url}`; \
+             `vltava connect status {connector} --url {url}` shows the whole error",
+        )
+        .after_seconds(5);
+
+    /// A task is `RUNNING`, but [keeps retrying or waiting](connect-tasks.md#conditions) for Kafka or for the other system.
+    TASK_STALLED = Kind::error("task-stalled")
+        .source(Service)
+        .problem("tasks of connector {connector} make no progress")
+        .remedy(
+            "remove the cause, and the task continues; `vltava connect status {connector} --url {url}` shows its details, \
+             and `vltava connect restart {connector} --task {task} --url {url}` ends a call that hangs",
+        );
+
+    /// A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations.
+    TASK_DEGRADED = Kind::warning("task-degraded")
+        .source(Service)
+        .problem("a task of connector {connector} cannot {key}")
+        .remedy("remove the cause, and the task continues; `vltava connect status {connector} --url {url}` shows its details");
+
+    /// Rows of a captured table changed without records, as in a skipped TRUNCATE. This is
+    /// [stored](connect-tasks.md#copies-that-differ) until a snapshot of the table or a dismissal.
+    COPY_DIFFERS = Kind::warning("copy-differs")
+        .source(Service)
+        .problem("copies of {table} from connector {connector} differ from it")
+        .remedy(
+            "empty the copies, and run `vltava connect snapshot {connector} {table} --wait --url {url}`; or accept the \
+             difference with `vltava connect dismiss {connector} {key} --url {url}`",
+        );
+
+    /// A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is
+    /// [stored](connect-tasks.md#copies-that-differ) until a dismissal.
+    COPY_UNVERIFIED = Kind::warning("copy-unverified")
+        .source(Service)
+        .problem("the copy of connector {connector} may differ from its source")
+        .remedy("compare and repair the copy, and run `vltava connect dismiss {connector} {key} --url {url}`");
+
+    /// A Connect worker cannot reach the cluster, use an internal topic, or join its group.
+    WORKER_STALLED = Kind::error("worker-stalled")
+        .source(Service)
+        .problem("{reporter} cannot use its cluster")
+        .remedy(
+            "correct the worker's address, credentials or ACLs, or what `vltava cluster health` finds; the worker keeps \
+             retrying",
+        )
+        .after_seconds(5);
+
+    /// A worker's internal topics are read-only copies, so it [runs no connector](connect.md#on-a-standby) before the switch.
+    WORKER_ON_STANDBY = Kind::warning("worker-on-standby")
+        .source(Service)
+        .problem("{reporter} runs no connector before the switch")
+        .remedy(
+            "nothing, while this cluster is the standby; a switch such as `vltava mirrors promote {mirror}` starts the \
+             connectors",
+        );
+
+    /// A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded.
+    REGISTRY_FAILING = Kind::error("registry-failing")
+        .source(Service)
+        .problem("{reporter} cannot {key} its topic")
+        .remedy(
+            "correct the registry's address, credentials or ACLs, or the topic that `vltava topics describe {topic}` shows",
+        )
+        .after_seconds(5);
+
+    /// Connect, the registry or the console is configured in a node, but could not start or has ended.
+    SERVICE_STOPPED = Kind::error("service-stopped")
+        .problem("node {node} runs without its {key} service")
+        .remedy("remove the cause, test the configuration on the node with `vltava serve {file} --check`, and restart it")
+        .private_cause();
 }

@@ -141,7 +141,10 @@ impl Serve {
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
-            let services = services::Services::start(&server, &settings, self.file.as_deref());
+            // Only a node without a file and without the environment's keys turns services on by itself.
+            let is_set = |key: &str| self.set.iter().any(|pair| pair.split('=').next().map(str::trim) == Some(key));
+            let is_requested = |key: &str| self.file.is_some() || self.from_env || is_set(key);
+            let services = services::Services::start(&server, &settings, self.file.as_deref(), is_requested);
             start_page::print(&server, &settings, &warnings, &services.addresses);
             let stopped = until_stopped(&server, &mut signals).await;
             services.stop().await;

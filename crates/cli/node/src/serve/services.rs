@@ -1,11 +1,14 @@
 //! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use broker::Server;
+use conditions::Raiser;
+use conditions::table::services::SERVICE_STOPPED;
 use config::{SecurityProtocol, Settings};
 use terminal::exit::Failure;
 use tokio::sync::oneshot;
@@ -70,18 +73,28 @@ pub(super) fn default_listeners(settings: &Settings) -> Vec<String> {
 }
 
 /// The services that run.
-#[derive(Default)]
 pub(super) struct Services {
     /// The name and the URL of each.
     pub(super) addresses: Vec<(&'static str, String)>,
     stops: Vec<oneshot::Sender<()>>,
     ends: Vec<oneshot::Receiver<()>>,
+    /// Holds a condition for each service that has failed.
+    raiser: Arc<Raiser>,
 }
 
 impl Services {
     /// Starts the services that are turned on. One that fails is reported, and the node runs without it.
-    pub(super) fn start(server: &Server, settings: &Settings, file: Option<&Path>) -> Services {
-        let (mut services, mut started) = (Services::default(), Vec::new());
+    ///
+    /// `is_requested` says whether the operator has set a listener's key.
+    pub(super) fn start(
+        server: &Server,
+        settings: &Settings,
+        file: Option<&Path>,
+        is_requested: impl Fn(&str) -> bool,
+    ) -> Services {
+        let raiser = Arc::new(server.conditions().raiser());
+        let mut services = Services { addresses: Vec::new(), stops: Vec::new(), ends: Vec::new(), raiser };
+        let mut started = Vec::new();
         for (name, run) in SERVICES {
             let Some(properties) = properties(name, server, settings) else { continue };
             let ((listening, address), (stop, stopped), (end, ended)) =
@@ -95,14 +108,16 @@ impl Services {
                 listening,
                 stop: stopped,
             };
+            let (raiser, is_requested) = (services.raiser.clone(), is_requested(&format!("vltava.{name}.listener")));
             let thread = runtime::spawn_thread(name, move || {
-                if let Err(failure) = run_on_own_threads(name, *run, service) {
-                    terminal::warn(&format!("the node runs without its {name} service: {failure}"));
+                let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, *run, service)));
+                if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
+                    report(&raiser, name, &failure.to_string(), is_requested);
                 }
                 drop::<oneshot::Sender<()>>(end);
             });
             if let Err(error) = thread {
-                terminal::warn(&format!("the node runs without its {name} service: {error}"));
+                report(&services.raiser, name, &error.to_string(), is_requested);
             }
             if let Ok(listening) = address.recv_timeout(STOP_TIMEOUT) {
                 services.addresses.push((*name, listening.urls.clone()));
@@ -121,6 +136,16 @@ impl Services {
             // The sender is dropped at the end, so both results mean the same.
             let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
         }
+    }
+}
+
+/// A default port that is taken is routine: a second node on one machine finds it so.
+fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
+    let in_use = std::io::Error::from(rustix::io::Errno::ADDRINUSE).to_string();
+    if !is_requested && cause.contains(&in_use) {
+        terminal::warn(&format!("the node runs without its {name} service: {cause}"));
+    } else {
+        raiser.raise_now(SERVICE_STOPPED.because(cause).key(name));
     }
 }
 

@@ -1,4 +1,4 @@
-//! `vltava connect create|pause|resume|stop|delete|restart|offsets`.
+//! `vltava connect create|pause|resume|stop|delete|restart|dismiss|offsets`.
 
 use std::path::PathBuf;
 
@@ -120,6 +120,38 @@ impl Restart {
             }
             report.set("connector", name);
             report.set("task", self.task);
+            Ok(())
+        })
+    }
+}
+
+/// Accept that a connector's copy differs from its source, which ends the warning and its condition.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava connect dismiss shop 'public.orders (truncate)'
+  vltava connect dismiss shop                               all differences of the connector")]
+pub(super) struct Dismiss {
+    /// The connector.
+    name: String,
+    /// The key of one warning, as `vltava connect status` shows it.
+    key: Option<String>,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Dismiss {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        let query = self.key.as_deref().map(|key| format!("key={}", vltava_http::encode_segment(key)));
+        let path = ["connectors", &self.name, "differences"];
+        self.endpoint.run(async |rest, report| {
+            let response = rest.call(Method::DELETE, &path, &query.unwrap_or_default(), None).await?;
+            let keys = response["dismissed"].as_array().cloned().unwrap_or_default();
+            keys.iter().for_each(|key| report.line(format_args!("Dismissed {}.", cell(key))));
+            if keys.is_empty() {
+                report.line(format_args!("Connector {} has no stored differences.", self.name));
+            }
+            report.set("connector", self.name.as_str());
+            report.set("dismissed", keys);
             Ok(())
         })
     }

@@ -44,6 +44,7 @@ enum Verb {
     Restart(manage::Restart),
     Offsets(manage::Offsets),
     Snapshot(snapshot::Snapshot),
+    Dismiss(manage::Dismiss),
     /// Delete connectors. Their offsets remain.
     #[command(after_help = "Examples:\n  vltava connect delete orders-to-s3")]
     Delete(manage::Names),
@@ -65,6 +66,7 @@ impl Connect {
             Verb::Restart(verb) => verb.run(),
             Verb::Offsets(verb) => verb.run(),
             Verb::Snapshot(verb) => verb.run(),
+            Verb::Dismiss(verb) => verb.run(),
             Verb::Delete(names) => names.change(None, "Deleted"),
             Verb::Plugins(verb) => verb.run(),
         };

@@ -57,7 +57,7 @@ impl List {
     }
 }
 
-/// Show the state of a connector and its tasks, and why they have failed.
+/// Show the state of a connector and its tasks, why they have failed, and their conditions.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava connect status orders-to-s3")]
@@ -90,6 +90,9 @@ impl Status {
                     report.line(format_args!("{name}: {key}: {}", cell(value)));
                 }
             }
+            let conditions = parts.iter().flat_map(|(_, part)| items(&part["conditions"]));
+            let conditions: Vec<_> = conditions.filter_map(|it| serde_json::from_value(it.clone()).ok()).collect();
+            terminal::conditions::add(report, &conditions);
             for field in ["name", "type", "connector", "tasks"] {
                 report.set(field, status[field].clone());
             }

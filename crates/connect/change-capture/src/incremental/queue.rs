@@ -1,6 +1,7 @@
 //! The tables that wait for an incremental snapshot, and the progress of the first.
 
 use connect_api::{Error, ErrorKind, Result, SourceOffset, Warnings};
+use runtime::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -30,6 +31,9 @@ pub(crate) struct Job {
     pub filter: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub surrogate_key: Option<String>,
+    /// When the task received the signal. The snapshot repairs only what happened before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_ms: Option<i64>,
 }
 
 /// How far a table has been read.
@@ -102,6 +106,7 @@ impl Queue {
                 table: part("id").or(entry.as_str()).unwrap_or_default().replace('"', ""),
                 filter: part("additional_condition").map(str::to_owned),
                 surrogate_key: part("surrogate_key").map(str::to_owned),
+                requested_ms: None,
             }
         };
         Ok(Queue { jobs: entries.iter().map(job).collect(), ..Queue::default() })
@@ -165,7 +170,8 @@ impl Queue {
     }
 
     fn add(&mut self, signal: &str, jobs: Vec<Job>) -> Result<()> {
-        let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: shorten(signal), ..job }).collect();
+        let requested_ms = Some(Clock::system().now_ms());
+        let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: shorten(signal), requested_ms, ..job }).collect();
         if json!([self.jobs, jobs]).to_string().len() > MAX_JOBS_BYTES {
             return Err(Error::data("too many tables would wait for a snapshot; request fewer at a time"));
         }
@@ -182,6 +188,14 @@ impl Queue {
             }
         }
         Ok(())
+    }
+
+    /// Ends the current table, whose rows have all been read.
+    pub(crate) fn complete(&mut self, warnings: &Warnings) {
+        if let Some(Job { table, filter: None, requested_ms: Some(requested_ms), .. }) = self.current() {
+            warnings.copied_again(table, *requested_ms);
+        }
+        self.finish(None);
     }
 
     /// Ends the current table.

@@ -98,7 +98,7 @@ impl Request {
         let (mut jobs, mut seen) = (Vec::new(), std::collections::HashSet::new());
         for name in &self.data_collections {
             for table in find(name)?.into_iter().filter(|table| seen.insert(table.clone())) {
-                jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), signal: String::new() });
+                jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), ..Job::default() });
             }
         }
         // The first condition for a table counts.

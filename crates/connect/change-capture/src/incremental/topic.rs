@@ -14,6 +14,8 @@ use vltava_client::{Consumer, ConsumerConfig};
 use super::{Signal, has_channel};
 
 pub(super) const SERVERS: &str = "signal.kafka.bootstrap.servers";
+/// After a failure, a poll that lasts this long without an error shows that the consumer works again.
+const RECOVERY_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -46,7 +48,9 @@ pub(crate) async fn read(
     signals: mpsc::Sender<Received>,
 ) {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
-    while let Err(error) = consume(&context, &*host, &mut position, &signals).await {
+    let mut retrying = context.config.warnings().retrying_in_background("read signals");
+    while let Err(error) = consume(&context, &*host, &mut position, &signals, &mut retrying).await {
+        retrying.failed(&error);
         context.config.warnings().warn("signal.kafka.topic", error.context("cannot read signals"));
         tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
     }
@@ -57,13 +61,17 @@ async fn consume(
     host: &dyn TaskHost,
     position: &mut Position,
     signals: &mpsc::Sender<Received>,
+    retrying: &mut connect_api::Retrying,
 ) -> Result<()> {
     let (mut consumer, partition) = (consumer(context)?, TopicPartition::new(position.topic.as_str(), 0));
     consumer.assign([partition.clone()]).map_err(Error::failed)?;
     consumer.seek(&partition, position.offset).map_err(Error::failed)?;
     let own = context.config.text("topic.prefix").as_bytes();
     loop {
-        for record in consumer.poll(POLL_TIMEOUT).await.map_err(Error::failed)? {
+        let timeout = if retrying.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
+        let records = consumer.poll(timeout).await.map_err(Error::failed)?;
+        retrying.succeeded();
+        for record in records {
             position.offset = record.offset + 1;
             let is_own = record.key.as_deref() == Some(own);
             if is_own && record.timestamp_ms < position.since_ms {
@@ -86,6 +94,7 @@ fn consumer(context: &ConnectorContext) -> Result<Consumer, ConfigError> {
     let mut properties = context.config.with_prefix(PREFIX);
     net::check_client_files(PREFIX, &mut properties, &*context.files)?;
     properties.remove("group.id");
+    properties.entry("client.id".to_owned()).or_insert_with(|| format!("connector-signals-{}", context.name));
     for (key, value) in [("bootstrap.servers", context.config.text(SERVERS)), ("isolation.level", "read_committed")] {
         properties.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }

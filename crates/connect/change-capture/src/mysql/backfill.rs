@@ -165,7 +165,7 @@ impl Backfill {
         }
         capture.queue.progress = progress;
         if capture.queue.progress.is_at_end {
-            capture.queue.finish(None);
+            capture.queue.complete(capture.settings.config.warnings());
             self.reader = None;
         }
         capture.flush().await

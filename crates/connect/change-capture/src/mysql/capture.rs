@@ -115,7 +115,12 @@ impl Capture {
             } else if !matches!(mode, "when_needed" | "always") {
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
-            settings.warn("binlog", "gap", format_args!("{gap}. The new snapshot lacks the rows deleted in between"));
+            settings.copy_differs(
+                "binlog",
+                "gap",
+                None,
+                format_args!("{gap}. The new snapshot lacks the rows deleted in between"),
+            );
             stored = None;
         }
         match stored {

@@ -93,7 +93,11 @@ impl<'a> Changes<'a> {
             let remedy = format!("To continue without this change, set `{FAILURE_MODE}=warn`, and take a snapshot");
             return Err(Error::fatal(format!("cannot capture the change at {place}: {error}. {remedy}")));
         }
-        settings.config.warnings().warn(FAILURE_MODE, format_args!("skipped the change at {place}: {error}"));
+        settings.config.warnings().copy_differs(
+            FAILURE_MODE,
+            None,
+            format_args!("skipped the change at {place}: {error}"),
+        );
         self.capture.events.skip("the event", &self.source, &error.message);
         Ok(())
     }
@@ -297,7 +301,9 @@ impl<'a> Changes<'a> {
         }
         // The status keeps only the first warning of a table.
         tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
-        settings.warn(name, kind, format_args!("{problem} (first at {position})"));
+        // A name without a table stands for a whole database.
+        let table = (!name.table.is_empty()).then(|| name.to_string());
+        settings.copy_differs(name, kind, table.as_deref(), format_args!("{problem} (first at {position})"));
         Ok(())
     }
 

@@ -215,6 +215,11 @@ impl Settings {
         self.config.warnings().warn(&format!("{subject} ({kind})"), message);
     }
 
+    /// Reports an event after which copies differ. A snapshot of `table` repairs them.
+    pub(super) fn copy_differs(&self, subject: impl Display, kind: &str, table: Option<&str>, message: impl Display) {
+        self.config.warnings().copy_differs(&format!("{subject} ({kind})"), table, message);
+    }
+
     /// Fails or warns, as configured, where Debezium continues with a copy that may differ.
     pub(super) fn inexact(&self, subject: impl Display, kind: &str, message: impl Display) -> Result<()> {
         if self.is_exact {

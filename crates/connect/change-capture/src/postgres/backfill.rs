@@ -115,7 +115,8 @@ impl Backfill {
         let moved = queue.progress.moved.drain(..).skip(progress.moved.len()).collect();
         queue.progress = Progress { moved, ..progress };
         if queue.progress.is_at_end && queue.progress.moved.is_empty() {
-            queue.finish(None);
+            let warnings = capture.settings.config.warnings().clone();
+            capture.queue_mut().complete(&warnings);
             self.reader = None;
         }
         capture.flush(offset).await

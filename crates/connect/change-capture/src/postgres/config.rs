@@ -150,6 +150,11 @@ impl Settings {
         self.config.warnings().warn(&format!("{subject} ({kind})"), message);
     }
 
+    /// Reports an event after which copies differ. A snapshot of `table` repairs them.
+    pub(super) fn copy_differs(&self, subject: &str, kind: &str, table: Option<&str>, message: impl Display) {
+        self.config.warnings().copy_differs(&format!("{subject} ({kind})"), table, message);
+    }
+
     pub(super) fn prefix(&self) -> &str {
         self.config.text("topic.prefix")
     }

@@ -118,16 +118,21 @@ impl Drift {
             [_, true, true] => "ALTER COLUMN may have rewritten the values of a captured table",
             _ => return,
         };
-        self.warn("database", &format!("{change} while the task was stopped"));
+        self.warn("database", None, &format!("{change} while the task was stopped"));
     }
 
     pub(super) async fn run(mut self) {
         let mut pause = MIN_INTERVAL;
+        let mut retrying = self.settings.config.warnings().retrying_in_background("check for DDL");
         loop {
             sleep(pause).await;
             let start = Instant::now();
-            if let Err(error) = self.check().await {
-                self.settings.warn("database", "catalog", format_args!("cannot check for DDL: {error}"));
+            match self.check().await {
+                Ok(()) => retrying.succeeded(),
+                Err(error) => {
+                    self.settings.warn("database", "catalog", format_args!("cannot check for DDL: {error}"));
+                    retrying.failed(error);
+                }
             }
             pause = (start.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
@@ -155,11 +160,11 @@ impl Drift {
             let new = next.tables.get(oid);
             let ancestors = new.map_or(&[][..], |new| &new.ancestors);
             if old.ancestors != ancestors && old.ancestors.iter().chain(ancestors).any(|it| captured.contains(it)) {
-                self.warn(&old.id(), "the partition was attached, detached or dropped");
+                self.warn(&old.id(), None, "the partition was attached, detached or dropped");
             } else if new.is_none_or(|new| new.id() != old.id())
                 && (captured.contains(oid) || self.settings.selection.captures(&old.schema, &old.name)?)
             {
-                self.warn(&old.id(), "the table was renamed or dropped");
+                self.warn(&old.id(), None, "the table was renamed or dropped");
             }
         }
         for (oid, new) in &next.tables {
@@ -167,7 +172,7 @@ impl Drift {
                 && new.ancestors.iter().any(|it| captured.contains(it) && self.last.tables.contains_key(it))
                 && !self.catalog.query(ATTACHED, &[oid]).await?.is_empty()
             {
-                self.warn(&new.id(), "the partition was attached");
+                self.warn(&new.id(), None, "the partition was attached");
             }
         }
         let names: HashSet<(u32, &str)> = self.last.columns.iter().map(|(id, column)| (id.0, &*column.name)).collect();
@@ -185,7 +190,9 @@ impl Drift {
                 None => get::<bool>(&row, 4)?.then_some("the column was added with a default"),
             };
             if let (Some(change), Some(table)) = (change, self.last.tables.get(&id.0)) {
-                self.warn(&format!("{}.{}", table.id(), column.name), change);
+                // A snapshot cannot name a partition of a captured table.
+                let snapshot = captured.contains(&id.0).then(|| table.id());
+                self.warn(&format!("{}.{}", table.id(), column.name), snapshot.as_deref(), change);
             }
             next.add_to_hash(id.0, Part::Definitions, &format!("{} {} {}", id.1, column.name, column.kind));
             next.add_to_hash(id.0, Part::Versions, &format!("{} {}", id.1, column.version));
@@ -202,8 +209,8 @@ impl Drift {
         Ok(())
     }
 
-    fn warn(&self, subject: &str, change: &str) {
+    fn warn(&self, subject: &str, table: Option<&str>, change: &str) {
         let remedy = "PostgreSQL streams no change for the existing rows; apply the same DDL to copies of the table";
-        self.settings.warn(subject, "DDL", format_args!("{change}. {remedy}"));
+        self.settings.copy_differs(subject, "DDL", table, format_args!("{change}. {remedy}"));
     }
 }

@@ -154,7 +154,7 @@ impl Events {
     ) {
         if self.skips(op) {
             if op == "t" {
-                table.warn("truncate", envelopes::SKIPPED_TRUNCATE);
+                table.copy_differs("truncate", envelopes::SKIPPED_TRUNCATE);
             }
             return self.skip(table, source, "`skipped.operations` leaves out the change");
         }

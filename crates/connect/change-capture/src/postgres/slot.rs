@@ -129,7 +129,8 @@ pub(super) fn continuation(
         time.map(|time| format!(" (reached at {time})")).unwrap_or_default(),
     );
     if matches!(settings.snapshot_mode(), "when_needed" | "always") {
-        tracing::warn!("{missed}; taking a new snapshot, which does not report the rows that were deleted");
+        let message = format_args!("{missed}; taking a new snapshot, which does not report the rows that were deleted");
+        settings.copy_differs("slot", "gap", None, message);
         return Ok(None);
     }
     let accept = if confirmed.is_some() { ", or set `offset.mismatch.strategy=trust_slot` to skip them" } else { "" };

@@ -85,7 +85,7 @@ impl Snapshot {
             if !capture.settings.streams() {
                 let message = "`initial_only` continues after a restart, so a row whose key has changed meanwhile \
                     can be missing or repeated; reset the offsets, or use `snapshot.mode=initial`";
-                capture.settings.warn(&self.pending[index].id(), "resumed", message);
+                capture.settings.copy_differs(&self.pending[index].id(), "resumed", None, message);
             }
             self.pending[..=index].rotate_right(1);
             self.progress.cursor = Some(cursor);

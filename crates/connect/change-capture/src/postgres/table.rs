@@ -152,6 +152,10 @@ impl Table {
         self.settings.warn(&self.id, kind, message);
     }
 
+    pub(super) fn copy_differs(&self, kind: &str, message: &str) {
+        self.settings.copy_differs(&self.id, kind, Some(&self.id), message);
+    }
+
     #[cold]
     fn warn_of(&self, conversion: &Conversion, kind: &str, message: impl Display) {
         self.settings.warn(&format!("{}.{}", self.id, conversion.field.name), kind, message);

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conditions::table::services::WORKER_STALLED;
+use conditions::{Condition, Raiser};
 use parking_lot::Mutex;
 use runtime::Random;
 use tokio::sync::watch;
@@ -21,6 +23,7 @@ use vltava_client::{ClassicMember, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
 use crate::herder::{Health, Herder, Leader};
+use crate::stall::{self, KAFKA_PATIENCE};
 use assignor::Assignor;
 use protocol::{Assignment, Metadata};
 
@@ -50,6 +53,8 @@ pub(crate) struct Member {
     session: watch::Sender<Option<(i32, Instant)>>,
     /// A generation that the coordinator has ended.
     ended: watch::Sender<Option<i32>>,
+    /// Holds a condition from a lost session or a failed join until the next assignment.
+    raiser: Raiser,
 }
 
 impl Member {
@@ -64,6 +69,7 @@ impl Member {
             assignor: Mutex::new(Assignor::new(herder.config.max_rebalance_delay())),
             session: watch::Sender::new(None),
             ended: watch::Sender::new(None),
+            raiser: herder.environment.conditions.raiser(),
             herder,
         })
     }
@@ -76,6 +82,7 @@ impl Member {
                 reason = self.follow_rebalances() => reason,
             };
             tracing::warn!(reason, "lost the workers' group; aborting all connectors and tasks");
+            self.raiser.raise(self.stalled(&format!("it has lost its group: {reason}")));
             self.herder.health.send_replace(Health::Unhealthy(format!("the worker has lost its group: {reason}")));
             self.session.send_replace(None);
             self.herder.leader.send_replace(Leader::Unknown);
@@ -93,6 +100,10 @@ impl Member {
             _ = self.send_heartbeats() => self.herder.jobs.abort_all().await,
         }
         let _ = timeout(LEAVE_TIMEOUT, self.group.leave("the worker is stopping")).await;
+    }
+
+    fn stalled(&self, cause: &str) -> Condition {
+        WORKER_STALLED.because(cause).group(self.herder.config.group())
     }
 
     /// Forgets what only an uninterrupted leader may rely on.
@@ -138,12 +149,18 @@ impl Member {
         let mut backoff = Backoff::constant(RETRY_DELAY);
         loop {
             self.herder.leader.send_replace(Leader::Unknown);
-            match self.rebalance().await {
+            let patience = self.herder.config.rebalance_timeout() + KAFKA_PATIENCE;
+            let is_slow = || self.stalled("the rebalance of its group does not end");
+            match stall::watch(&self.herder.environment.conditions, patience, is_slow, self.rebalance()).await {
                 Ok((generation, assignment)) => self.stay(generation, &assignment).await,
                 Err(GroupError::Member(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {}
                 Err(error @ GroupError::Member(MemberError::Lost(_))) => return error.to_string(),
                 Err(error) => {
                     let reason = format!("cannot join the group `{}`: {error}", self.herder.config.group());
+                    match error {
+                        GroupError::Member(MemberError::Rejected(_)) => self.raiser.raise_now(self.stalled(&reason)),
+                        _ => self.raiser.raise(self.stalled(&reason)),
+                    }
                     self.herder.health.send_if_modified(|health| health.report(reason));
                     sleep(backoff.next_delay(Random::system().next_u64())).await;
                 }
@@ -172,6 +189,7 @@ impl Member {
         tracing::info!(generation, leader = assignment.leader_url, added, revoked, "joined the workers' group");
         let leader = if is_leader { Leader::Here } else { Leader::At(assignment.leader_url.clone()) };
         herder.complete_rebalance(generation, leader);
+        self.raiser.clear();
         herder.jobs.start(herder, &assignment.added);
         herder.jobs.stop(&assignment.revoked).await;
         Ok((generation, assignment))

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::table::services::CONNECTOR_FAILED;
 use connect_api::{Error, ErrorKind, Properties, Result};
-use runtime::Random;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -12,6 +12,7 @@ use types::Backoff;
 
 use super::Herder;
 use super::task::JAVA_TASK_KEY;
+use crate::cause;
 use crate::job::Job;
 use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigState, StoredConnector, TargetState};
@@ -60,7 +61,7 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
     herder.release(job);
 }
 
-/// Returns when there is nothing more to do for this version of the connector.
+/// Runs this version of the connector until the future is dropped.
 async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target: TargetState, has_tasks: bool) {
     let healthy = match target {
         TargetState::Started => state::RUNNING,
@@ -76,7 +77,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         herder.report(job, healthy, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
-    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+    let mut retry = herder.environment.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
     loop {
         let mut secrets = herder.catalog.masker(config).secrets(config);
         let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
@@ -84,7 +85,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
             Ok((tasks, refresh_interval)) => {
                 status.trace = None;
                 status.next_restart_ms = None;
-                backoff.reset();
+                retry.succeeded();
                 herder.report(job, healthy, &status);
                 submit(herder, &job.connector, &tasks).await;
                 let _ = timeout(refresh_interval.unwrap_or(Duration::MAX), keep_stored(herder, &job.connector, &tasks))
@@ -93,12 +94,15 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
             Err(error) => {
                 let (trace, restarts) = (secrets.scrub(&error.message), error.kind != ErrorKind::Fatal);
                 tracing::error!(connector = job.connector, error = trace, restarts, "the connector has failed");
+                let cause = cause::summary("it cannot divide its work into tasks", &trace);
+                let failed = CONNECTOR_FAILED.because(cause).connector(&job.connector);
                 status.trace = Some(trace);
-                let delay = backoff.next_delay(Random::system().next_u64());
+                let delay = if restarts { retry.passing(failed) } else { retry.lasting(failed) };
                 status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + delay.as_millis() as i64);
                 herder.report(job, state::FAILED, &status);
                 if !restarts {
-                    return;
+                    // The condition lasts until the caller drops this future.
+                    return std::future::pending().await;
                 }
                 sleep(delay).await;
                 status.restarts += 1;
@@ -133,12 +137,12 @@ fn differs(state: &ConfigState, name: &str, tasks: &[Properties]) -> bool {
 
 /// Returns when the config store has these task configurations.
 async fn submit(herder: &Arc<Herder>, name: &str, tasks: &[Properties]) {
-    let mut backoff = Backoff::constant(SUBMIT_RETRY_DELAY);
+    let mut retry = herder.environment.conditions.retry(Backoff::constant(SUBMIT_RETRY_DELAY));
     while herder.configs.read(|state| differs(state, name, tasks)) {
         let body = tasks.iter().map(|task| task.clone().into_iter().collect::<Value>()).collect();
         if let Err(error) = herder.on_leader(name, super::Internal::Tasks(body)).await {
-            tracing::warn!(connector = name, %error, "cannot store the task configurations; retrying");
-            sleep(backoff.next_delay(Random::system().next_u64())).await;
+            let cause = format!("the leader has not stored its task configurations: {error}");
+            sleep(retry.passing(CONNECTOR_FAILED.because(cause).connector(name))).await;
         }
     }
 }

@@ -232,7 +232,8 @@ impl Herder {
         let mut secrets = self.catalog.masker(config).secrets(config);
         let config = self.catalog.resolve(config, &mut secrets).await?;
         // The tasks' producers have the permissions for their transactional ids, and know their cluster.
-        let properties = self.environment.settings.client_properties(Client::Producer, &config);
+        let mut properties = self.environment.settings.client_properties(Client::Producer, &config);
+        properties.entry("client.id".to_owned()).or_insert_with(|| format!("connector-adminclient-{name}"));
         let failed = |error: &dyn ToString| ApiError::internal(secrets.scrub(&error.to_string()));
         let admin = AdminConfig::from_properties(properties).and_then(|(config, _)| Admin::new(config));
         let ids: Vec<String> = (0..tasks).map(|task| self.environment.settings.transactional_id(name, task)).collect();

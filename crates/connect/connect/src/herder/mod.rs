@@ -7,13 +7,17 @@
 //! | How are task configurations generated? | `connector.rs` |
 //! | When does a task start, pause and restart? | `task.rs` |
 //! | How does a request reach the leader? | `peers.rs` |
+//! | How does the worker notice a lost cluster, or that it is on a standby? | `probe.rs` |
+//! | How do conditions get into a status? | `conditions.rs` |
 
+mod conditions;
 mod connector;
 mod jobs;
 mod leader;
 mod locks;
 mod open;
 pub(crate) mod peers;
+mod probe;
 mod task;
 
 use std::sync::Arc;
@@ -34,6 +38,7 @@ use crate::tasks::{TaskEnvironment, TaskStatus};
 pub(crate) use leader::Existing;
 pub(crate) use open::{Setup, open_with_retries};
 pub(crate) use peers::Internal;
+pub(crate) use probe::Probe;
 
 /// The version that the REST API reports for the worker and its plug-ins.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");

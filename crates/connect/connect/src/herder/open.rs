@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Conditions;
+use conditions::table::services::WORKER_STALLED;
 use connect_api::{Error, ErrorKind, Properties, Result};
-use runtime::{Clock, Random};
+use runtime::Clock;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use types::Backoff;
-use vltava_client::{Admin, AdminConfig};
+use vltava_client::ClusterDescription;
 
 use super::peers::Peers;
-use super::{Health, Herder, Leader};
+use super::{Health, Herder, Leader, Probe};
 use crate::catalog::Catalog;
 use crate::metrics::Metrics;
 use crate::offsets::OffsetStore;
@@ -22,8 +24,8 @@ use crate::stores::status::StatusStore;
 use crate::tasks::TaskEnvironment;
 use crate::{Mode, WorkerConfig};
 
-/// How long the first request to the cluster may take before `/health` reports it.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a worker on a standby asks whether the switch has happened.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// What a herder starts from.
@@ -31,6 +33,7 @@ pub(crate) struct Setup {
     pub(crate) config: WorkerConfig,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) url: String,
+    pub(crate) conditions: Conditions,
     pub(crate) health: watch::Sender<Health>,
     /// Gets the herder when its stores are open.
     pub(crate) opened: watch::Sender<Option<Arc<Herder>>>,
@@ -38,32 +41,54 @@ pub(crate) struct Setup {
     pub(crate) killed: CancellationToken,
 }
 
-/// Waits for the cluster. It fails only for what needs the operator.
-pub(crate) async fn open_with_retries(setup: &Setup) -> Result<Herder> {
-    let admin = Admin::new(AdminConfig::new(setup.config.client.clone())).map_err(Error::fatal)?.within(PROBE_TIMEOUT);
-    let mut backoff = Backoff::constant(RETRY_DELAY);
+/// Waits for the cluster, and on a standby for the switch. It fails only for what needs the operator.
+pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Result<Herder> {
+    let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
+    let standby = setup.conditions.raiser();
     loop {
-        match open(setup, &admin).await {
+        let probed = async { Ok((probe.cluster().await?, probe.standby().await?)) };
+        let outcome = match probed.await {
+            Ok((_, Some(condition))) => {
+                let reason = format!("{}; the worker starts after the switch", condition.cause);
+                setup.health.send_replace(Health::Starting(reason));
+                retry.succeeded();
+                standby.set([condition]);
+                sleep(STANDBY_INTERVAL).await;
+                continue;
+            }
+            Ok((cluster, None)) => {
+                standby.clear();
+                open(setup, cluster).await
+            }
+            Err(error) => Err(error),
+        };
+        match outcome {
             Err(error) if error.kind != ErrorKind::Fatal => {
+                let stalled = WORKER_STALLED.because(&error);
+                let delay =
+                    if error.kind == ErrorKind::Retriable { retry.passing(stalled) } else { retry.lasting(stalled) };
                 setup.health.send_if_modified(|health| health.report(error.message));
-                sleep(backoff.next_delay(Random::system().next_u64())).await;
+                sleep(delay).await;
             }
             outcome => return outcome,
         }
     }
 }
 
-async fn open(setup: &Setup, admin: &Admin) -> Result<Herder> {
-    let Setup { config, catalog, .. } = setup;
-    let cluster = tokio::select! {
-        cluster = admin.describe_cluster(false) => cluster.map_err(Error::retriable),
-        Some(error) = admin.bootstrap_failure() => Err(Error::retriable(error)),
-    };
-    let cluster = cluster.map_err(|error| error.context("cannot reach the cluster at `bootstrap.servers`"))?;
+async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
+    let Setup { config, catalog, conditions, .. } = setup;
     let log = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();
         let (topic, single_partition) = (config.topic(key_prefix, cluster.nodes.len()), key_prefix == "config.storage");
-        LogSettings { topic, key_prefix, single_partition, producer: properties.clone(), consumer: properties }
+        let conditions = conditions.clone();
+        LogSettings {
+            topic,
+            key_prefix,
+            single_partition,
+            producer: properties.clone(),
+            consumer: properties,
+            conditions,
+        }
     };
     let mut settings = config.tasks.clone();
     let (configs, statuses, offsets) = if config.mode == Mode::Standalone {
@@ -81,7 +106,14 @@ async fn open(setup: &Setup, admin: &Admin) -> Result<Herder> {
     Ok(Herder {
         config: config.clone(),
         catalog: catalog.clone(),
-        environment: Arc::new(TaskEnvironment { settings, plugins, files, offsets, metrics }),
+        environment: Arc::new(TaskEnvironment {
+            settings,
+            plugins,
+            files,
+            offsets,
+            metrics,
+            conditions: conditions.clone(),
+        }),
         configs,
         statuses,
         jobs: super::jobs::Jobs::default(),

@@ -2,6 +2,7 @@
 //!
 //! A store keeps all offsets in memory and persists them in a compacted topic or a file, in Apache Kafka's format.
 
+pub(crate) mod differences;
 mod file;
 mod format;
 mod java;

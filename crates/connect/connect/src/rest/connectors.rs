@@ -32,12 +32,13 @@ pub(super) async fn list(call: &Call) -> Reply {
     if call.query.get("expand").is_none() {
         return ok(&names.into());
     }
+    let of_worker = herder.worker_conditions();
     let expanded = |name: String| {
         let mut parts = Map::new();
         for part in call.query.all("expand") {
             // A connector that has been deleted since the names were read is left out.
             match part {
-                "status" => parts.insert(part.to_owned(), status::of_connector(&herder, &name).ok()?),
+                "status" => parts.insert(part.to_owned(), status::of_connector(&herder, &name, &of_worker).ok()?),
                 "info" => parts.insert(part.to_owned(), info(&herder, &name).ok()?),
                 _ => None,
             };

@@ -55,10 +55,25 @@ impl Levels {
 
     /// Applies the levels that are set for all workers from now on. As in Apache's worker, a restart forgets them.
     pub(super) async fn follow_cluster(self: Arc<Levels>, mut herders: watch::Receiver<Option<Arc<Herder>>>) {
-        let opened = herders.wait_for(Option::is_some).await.ok().and_then(|it| Some(it.as_ref()?.configs.subscribe()));
-        let Some(mut configs) = opened else { return };
-        // Holding the herder would keep it alive, and this loop ends when it is dropped.
-        drop(herders);
+        loop {
+            let configs = herders.borrow_and_update().as_ref().map(|herder| herder.configs.subscribe());
+            let following = async {
+                if let Some(configs) = configs {
+                    self.follow(configs).await;
+                }
+                std::future::pending().await
+            };
+            let changed = tokio::select! {
+                changed = herders.changed() => changed,
+                never = following => never,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn follow(&self, mut configs: watch::Receiver<crate::stores::config_state::ConfigState>) {
         let mut since = configs.borrow().offset;
         while configs.changed().await.is_ok() {
             let state = configs.borrow_and_update();

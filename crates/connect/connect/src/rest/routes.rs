@@ -94,6 +94,7 @@ fn of_connector<'a>(
         ("PUT", ["topics", "reset"]) => (Read, status::reset_topics(call, name).boxed()),
         ("PATCH", ["offsets"]) => (Read, connectors::alter_offsets(call, name).boxed()),
         ("DELETE", ["offsets"]) => (Read, connectors::reset_offsets(call, name).boxed()),
+        ("DELETE", ["differences"]) => (Read, status::dismiss(call, name).boxed()),
         ("DELETE", []) => (Delete, connectors::delete(call, name).boxed()),
         _ => return None,
     })

@@ -1,6 +1,7 @@
-//! The handlers for statuses, restarts and active topics.
+//! The handlers for statuses, restarts, dismissals and active topics.
 
 use axum::http::StatusCode;
+use conditions::Active;
 use serde_json::{Value, json};
 use vltava_http::json_response;
 
@@ -9,7 +10,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::herder::Herder;
 use crate::job::Job;
 use crate::stores::config_state::Restart;
-use crate::stores::status::state;
+use crate::stores::status::{CONDITIONS, state};
 
 /// A job that no worker has reported yet is UNASSIGNED.
 fn of_job(herder: &Herder, job: &Job) -> Value {
@@ -22,30 +23,61 @@ fn of_job(herder: &Herder, job: &Job) -> Value {
     status
 }
 
-pub(super) fn of_connector(herder: &Herder, name: &str) -> ApiResult<Value> {
+/// Stored differences appear among the warnings of the task that found them, or of the last one.
+fn of_tasks(herder: &Herder, name: &str, count: usize) -> Vec<Value> {
+    let mut tasks: Vec<Value> = (0..count as u32).map(|task| of_job(herder, &Job::task(name, task))).collect();
+    for (key, difference) in herder.differences(name).all() {
+        let Some(task) = tasks.get_mut((difference.task as usize).min(count.saturating_sub(1))) else { break };
+        // Indexing turns null into an object, and panics at other types.
+        if [&task["details"], &task["details"]["warnings"]].iter().all(|it| it.is_null() || it.is_object()) {
+            task["details"]["warnings"][key] = difference.message.into();
+        }
+    }
+    tasks
+}
+
+/// `of_worker` are this worker's own conditions.
+pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) -> ApiResult<Value> {
     let stored =
         herder.connector(name).map_err(|_| ApiError::not_found(format!("No status found for connector {name}")))?;
-    let tasks: Vec<Value> = (0..stored.tasks.len() as u32).map(|task| of_job(herder, &Job::task(name, task))).collect();
-    let (connector, kind) = (of_job(herder, &Job::connector(name)), herder.catalog.type_name(&stored.config));
+    let tasks = of_tasks(herder, name, stored.tasks.len());
+    let (mut connector, kind) = (of_job(herder, &Job::connector(name)), herder.catalog.type_name(&stored.config));
+    let mut conditions = connector[CONDITIONS].as_array().cloned().unwrap_or_default();
+    conditions.extend(herder.further_conditions(name, of_worker).iter().map(|active| json!(active)));
+    if !conditions.is_empty() {
+        connector[CONDITIONS] = conditions.into();
+    }
     Ok(json!({"name": name, "connector": connector, "tasks": tasks, "type": kind}))
 }
 
 pub(super) async fn get(call: &Call, name: &str) -> Reply {
-    ok(&of_connector(&*call.herder().await?, name)?)
+    let herder = call.herder().await?;
+    ok(&of_connector(&herder, name, &herder.worker_conditions())?)
+}
+
+pub(super) async fn dismiss(call: &Call, name: &str) -> Reply {
+    let (herder, key) = (call.herder().await?, call.query.get("key"));
+    herder.connector(name)?;
+    let dismissed = herder.differences(name).dismiss(key).await?;
+    if let Some(key) = key.filter(|_| dismissed.is_empty()) {
+        return Err(ApiError::not_found(format!("Connector {name} has no stored difference with the key {key}")));
+    }
+    tracing::info!(connector = name, keys = ?dismissed, "dismissed differences of a copy");
+    ok(&json!({"dismissed": dismissed}))
 }
 
 pub(super) async fn get_task(call: &Call, name: &str, task: &str) -> Reply {
     let herder = call.herder().await?;
-    let job = task.parse().ok().map(|task| Job::task(name, task));
-    let job = job.filter(|job| herder.configs.read(|state| state.has_job(job)));
-    ok(&of_job(&herder, &job.ok_or_else(|| ApiError::not_found(format!("No status found for task {name}-{task}")))?))
+    let count = herder.connector(name).map_or(0, |stored| stored.tasks.len());
+    let status = task.parse().ok().and_then(|task| of_tasks(&herder, name, count).into_iter().nth(task));
+    ok(&status.ok_or_else(|| ApiError::not_found(format!("No status found for task {name}-{task}")))?)
 }
 
 pub(super) async fn restart(call: &Call, name: &str) -> Reply {
     let (include_tasks, only_failed) = (call.query.flag("includeTasks"), call.query.flag("onlyFailed"));
     let herder = call.herder().await?;
     herder.check_is_leader().await?;
-    let before = of_connector(&herder, name);
+    let before = of_connector(&herder, name, &[]);
     herder.restart(name, Restart { include_tasks, only_failed, task: None }).await?;
     if !include_tasks && !only_failed {
         return empty(StatusCode::NO_CONTENT);

@@ -154,6 +154,7 @@ mod tests {
             single_partition: true,
             producer: client.clone(),
             consumer: client,
+            conditions: crate::stall::new_conditions("http://worker"),
         };
         let store = ConfigStore::in_topic(settings, Some("leader".to_owned())).await.unwrap();
         store.claim().await.unwrap();

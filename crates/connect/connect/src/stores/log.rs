@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conditions::table::services::WORKER_STALLED;
+use conditions::{Conditions, Retry};
 use connect_api::{ConsumerRecord, Error, ErrorKind, Properties, Result, TopicPartition};
-use runtime::Random;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use types::Backoff;
@@ -13,11 +14,17 @@ use vltava_client::{
     NewTopic, OffsetSpec, Producer, ProducerConfig, ProducerRecord, SendError, TransactionError, partition_for_key,
 };
 
+use crate::stall;
+
 /// The wait after a failed attempt to open or read the topic.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How often the reader checks its positions while a caller waits. Transaction markers advance them without records.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 const IDLE_POLL: Duration = Duration::from_secs(3600);
+/// After a failure, a poll that lasts this long without an error shows that the topic can be read again.
+const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// A start may have a long topic to read.
+const OPEN_PATIENCE: Duration = Duration::from_secs(30);
 const MAX_QUEUED_READS: usize = 64;
 
 /// A topic and the clients that use it.
@@ -33,6 +40,8 @@ pub(crate) struct LogSettings {
     pub producer: Properties,
     /// The consumer's properties, likewise.
     pub consumer: Properties,
+    /// Where a topic that cannot be opened or read is reported.
+    pub conditions: Conditions,
 }
 
 /// A key with its value. `None` is a tombstone.
@@ -65,15 +74,16 @@ impl TopicLog {
         let producer_config = producer_config(&settings)?;
         let producer = Producer::new(producer_config.clone()).map_err(Error::fatal)?;
         let admin = producer.admin();
-        let count = until_available(&topic, || prepare(&admin, &settings)).await?;
+        let count = until_available(&settings, || prepare(&admin, &settings)).await?;
         let partitions: Vec<_> = (0..count).map(|number| TopicPartition::new(topic.as_str(), number)).collect();
         let mut consumer = Consumer::new(consumer_config(&settings)?).map_err(Error::fatal)?;
         consumer.assign(partitions.clone()).map_err(Error::fatal)?;
         let (reads, requests) = mpsc::channel(MAX_QUEUED_READS);
-        let _reader = AbortOnDropHandle::new(tokio::spawn(follow(consumer, requests, apply)));
+        let retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
+        let _reader = AbortOnDropHandle::new(tokio::spawn(follow(topic.clone(), consumer, requests, apply, retry)));
         let log =
             TopicLog { topic, partitions, producer_config, producer, exclusive: Mutex::default(), reads, _reader };
-        until_available(&log.topic, || log.read_to(IsolationLevel::ReadCommitted)).await?;
+        until_available(&settings, || log.read_to(IsolationLevel::ReadCommitted)).await?;
         Ok(log)
     }
 
@@ -210,13 +220,17 @@ fn consumer_config(settings: &LogSettings) -> Result<ConsumerConfig> {
     Ok(ConsumerConfig::from_properties(properties).map_err(Error::fatal)?.0)
 }
 
-async fn until_available<T, F: Future<Output = Result<T>>>(topic: &str, attempt: impl Fn() -> F) -> Result<T> {
-    let mut backoff = Backoff::constant(RETRY_DELAY);
+async fn until_available<T, F: Future<Output = Result<T>>>(
+    settings: &LogSettings,
+    attempt: impl Fn() -> F,
+) -> Result<T> {
+    let stalled = |cause: String| WORKER_STALLED.because(cause).topic(&settings.topic.name);
+    let mut retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
     loop {
-        match attempt().await {
+        let is_slow = || stalled("the topic has not been opened and read to its end yet".to_owned());
+        match stall::watch(&settings.conditions, OPEN_PATIENCE, is_slow, attempt()).await {
             Err(error) if error.kind == ErrorKind::Retriable => {
-                tracing::warn!(topic, %error, "the topic is unavailable; retrying");
-                tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
+                tokio::time::sleep(retry.passing(stalled(format!("the topic is unavailable: {error}")))).await;
             }
             outcome => return outcome,
         }
@@ -284,26 +298,36 @@ async fn prepare(admin: &Admin, settings: &LogSettings) -> Result<i32> {
 }
 
 async fn follow(
+    topic: String,
     mut consumer: Consumer,
     mut requests: mpsc::Receiver<Read>,
     mut apply: Box<dyn FnMut(&ConsumerRecord) + Send>,
+    mut retry: Retry,
 ) {
     let mut waiting: Vec<Read> = Vec::new();
-    let mut backoff = Backoff::constant(RETRY_DELAY);
     loop {
-        let timeout = if waiting.is_empty() { IDLE_POLL } else { CATCH_UP_INTERVAL };
+        let idle_poll = if retry.failures() > 0 { RECOVERY_POLL } else { IDLE_POLL };
+        let timeout = if waiting.is_empty() { idle_poll } else { CATCH_UP_INTERVAL };
         tokio::select! {
             Some(read) = requests.recv() => waiting.push(read),
             polled = consumer.poll(timeout) => match polled {
-                Ok(records) => records.iter().for_each(&mut apply),
+                Ok(records) => {
+                    records.iter().for_each(&mut apply);
+                    if !records.is_empty() || timeout == RECOVERY_POLL {
+                        retry.succeeded();
+                    }
+                }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot read an internal topic; retrying");
-                    if error.code().is_some_and(|code| !code.is_retriable()) {
+                    let stalled = WORKER_STALLED.because(format_args!("cannot read the topic: {error}")).topic(&topic);
+                    let delay = if error.code().is_some_and(|code| !code.is_retriable()) {
                         for read in waiting.drain(..) {
                             let _ = read.done.send(Err(Error::failed(&error)));
                         }
-                    }
-                    tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
+                        retry.lasting(stalled)
+                    } else {
+                        retry.passing(stalled)
+                    };
+                    tokio::time::sleep(delay).await;
                 }
             },
         }
@@ -335,6 +359,7 @@ mod tests {
             single_partition: false,
             producer: client.clone(),
             consumer: client,
+            conditions: stall::new_conditions("http://worker"),
         };
         let first = TopicLog::open(settings.clone(), Box::new(|_| ())).await.unwrap();
         first.claim("task").await.unwrap();

@@ -6,18 +6,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connect_api::{ConsumerRecord, Result};
+use conditions::Conditions;
+use conditions::table::services::WORKER_STALLED;
+use connect_api::{ConsumerRecord, ErrorKind, Result};
 use parking_lot::Mutex;
-use runtime::Random;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use types::Backoff;
 
 use super::log::{Entry, LogSettings, TopicLog};
 use crate::job::Job;
+use crate::stall::{self, KAFKA_PATIENCE};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const TOPIC_PREFIX: &str = "status-topic-";
+/// The field of a status with the conditions of its job. It is absent if there are none.
+pub(crate) const CONDITIONS: &str = "conditions";
 
 /// The states in a status.
 pub(crate) mod state {
@@ -94,13 +98,33 @@ impl StatusStore {
         self.shared.tables.lock().get(&job_key(job)).cloned()
     }
 
-    /// Sets the status of a job that this worker runs.
-    pub(crate) fn put(&self, job: &Job, status: Value) {
+    /// Sets the status of a job that this worker runs. It keeps its conditions.
+    pub(crate) fn put(&self, job: &Job, mut status: Value) {
         let key = job_key(job);
         let mut tables = self.shared.tables.lock();
+        if let Some(conditions) = tables.own.get(&key).and_then(|own| own.get(CONDITIONS)) {
+            status[CONDITIONS] = conditions.clone();
+        }
         if tables.own.insert(key.clone(), status.clone()).as_ref() != Some(&status) {
             self.write(&mut tables, key, status);
         }
+    }
+
+    /// Replaces the conditions in the statuses of all jobs that this worker runs.
+    pub(crate) fn set_conditions(&self, conditions: BTreeMap<Job, Vec<Value>>) {
+        let mut conditions: BTreeMap<String, Value> =
+            conditions.into_iter().map(|(job, of_job)| (job_key(&job), of_job.into())).collect();
+        let mut tables = self.shared.tables.lock();
+        let mut changed = Vec::new();
+        for (key, status) in &mut tables.own {
+            let new = conditions.remove(key);
+            if let Some(fields) = status.as_object_mut().filter(|fields| fields.get(CONDITIONS) != new.as_ref()) {
+                fields.remove(CONDITIONS);
+                fields.extend(new.map(|new| (CONDITIONS.to_owned(), new)));
+                changed.push((key.clone(), status.clone()));
+            }
+        }
+        changed.into_iter().for_each(|(key, status)| self.write(&mut tables, key, status));
     }
 
     /// Sets the last status of a job that has stopped on this worker. Null removes the status.
@@ -157,14 +181,21 @@ impl StatusStore {
     }
 
     /// Sends the pending writes as they come. It never returns.
-    pub(crate) async fn keep_writing(&self) {
+    pub(crate) async fn keep_writing(&self, conditions: &Conditions) {
+        let topic = self.log.as_ref().map_or("", TopicLog::topic);
+        let stalled = |cause: &str| WORKER_STALLED.because(format_args!("cannot write statuses: {cause}")).topic(topic);
+        let is_slow = || stalled("Kafka has not acknowledged them");
+        let mut retry = conditions.retry(Backoff::constant(RETRY_DELAY));
         loop {
             self.shared.changed.notified().await;
-            let mut backoff = Backoff::constant(RETRY_DELAY);
-            while let Err(error) = self.flush().await {
-                tracing::warn!(%error, "cannot write to the status topic; retrying");
-                tokio::time::sleep(backoff.next_delay(Random::system().next_u64())).await;
+            while let Err(error) = stall::watch(conditions, KAFKA_PATIENCE, is_slow, self.flush()).await {
+                let delay = match error.kind {
+                    ErrorKind::Retriable => retry.passing(stalled(&error.message)),
+                    _ => retry.lasting(stalled(&error.message)),
+                };
+                tokio::time::sleep(delay).await;
             }
+            retry.succeeded();
         }
     }
 

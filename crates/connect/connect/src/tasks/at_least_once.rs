@@ -14,7 +14,8 @@ use vltava_client::Producer;
 use super::control::until;
 use super::errors::BadRecord;
 use super::sender::{Sent, located, send_failure, without_restart};
-use super::source::{Notice, PendingOffsets, Shared, delivered};
+use super::source::{Notice, PendingOffsets, Shared, UNACKNOWLEDGED, delivered};
+use crate::stall::{KAFKA_PATIENCE, Stall};
 
 /// What a record and a batch in flight cost besides their keys and values.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -50,6 +51,7 @@ impl AtLeastOnce {
             ticket: None,
             due: None,
             is_new: true,
+            failed_stores: Stall::default(),
         };
         let _acknowledger = AbortOnDropHandle::new(tokio::spawn(acknowledger.run(queue)));
         AtLeastOnce {
@@ -89,16 +91,20 @@ struct Acknowledger {
     due: Option<Instant>,
     /// No batch has arrived yet.
     is_new: bool,
+    failed_stores: Stall,
 }
 
 impl Acknowledger {
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+        let (control, patience) = (self.shared.control.clone(), self.shared.patience);
         loop {
             let (outcome, flushed) = tokio::select! {
                 biased;
                 () = until(self.due) => (self.store().await, None),
                 job = jobs.recv() => match job {
-                    Some(Job::Batch(sent, _permit)) => (self.acknowledge(sent).await, None),
+                    Some(Job::Batch(sent, _permit)) => {
+                        (control.monitor.watch(patience, UNACKNOWLEDGED, self.acknowledge(sent)).await, None)
+                    }
                     Some(Job::Flush(done)) => (self.store().await, Some(done)),
                     None => return,
                 },
@@ -172,7 +178,13 @@ impl Acknowledger {
     async fn store(&mut self) -> Result<()> {
         let (changes, metrics) = (self.offsets.take(), &self.shared.control.metrics);
         if !changes.is_empty() {
-            if let Err(error) = self.shared.offsets.store.write(&changes).await {
+            let monitor = &self.shared.control.monitor;
+            let writing = async {
+                monitor.store_differences().await?;
+                self.shared.offsets.store.write(&changes).await
+            };
+            if let Err(error) = monitor.watch(KAFKA_PATIENCE, "the write of its offsets does not return", writing).await
+            {
                 metrics.commit_failures.add(1);
                 self.offsets.add(changes);
                 if error.kind != ErrorKind::Retriable {
@@ -180,10 +192,12 @@ impl Acknowledger {
                     return Err(error.context("cannot store the source offsets"));
                 }
                 self.shared.errors.warn(&error.message, "cannot store the source offsets; retrying");
+                monitor.failed(&mut self.failed_stores, "it cannot store its offsets", &error.message);
                 self.due = Some(Instant::now() + RETRY_DELAY);
                 return Ok(());
             }
             self.shared.offsets.written();
+            self.failed_stores.succeeded();
             metrics.commits.add(1);
         }
         self.due = None;

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use observe::Seldom;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::monitor::Monitor;
 use super::{Target, TaskOwner, TaskState, TaskStatus};
 use crate::metrics::TaskMetrics;
 
@@ -17,6 +19,8 @@ const DETAILS_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Control {
     pub owner: Arc<dyn TaskOwner>,
     pub metrics: Arc<TaskMetrics>,
+    pub monitor: Monitor,
+    pub difference_log: Seldom,
     targets: watch::Receiver<Target>,
     status: Mutex<TaskStatus>,
     details_changed: Notify,
@@ -24,10 +28,17 @@ pub(super) struct Control {
 }
 
 impl Control {
-    pub fn new(owner: Arc<dyn TaskOwner>, metrics: Arc<TaskMetrics>, targets: watch::Receiver<Target>) -> Control {
+    pub fn new(
+        owner: Arc<dyn TaskOwner>,
+        metrics: Arc<TaskMetrics>,
+        monitor: Monitor,
+        targets: watch::Receiver<Target>,
+    ) -> Control {
         Control {
             owner,
             metrics,
+            monitor,
+            difference_log: Seldom::new(),
             targets,
             status: Mutex::default(),
             details_changed: Notify::new(),
@@ -82,6 +93,12 @@ impl Control {
     /// Reports a state other than FAILED.
     pub fn set_state(&self, state: TaskState) {
         self.update(|status| (status.state, status.trace, status.next_restart_ms) = (state, None, None));
+    }
+
+    /// Reports the status although it has not changed, so that a task that has not started yet has one.
+    pub fn report_again(&self) {
+        let status = self.status.lock().clone();
+        self.report(Some(status));
     }
 
     fn report(&self, status: Option<TaskStatus>) {

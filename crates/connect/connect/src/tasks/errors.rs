@@ -19,6 +19,7 @@ use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
 use super::control::Control;
 use super::host::Start;
 use super::pipeline::{Failure, Stage, to_json};
+use crate::stall::{KAFKA_PATIENCE, Stall};
 use crate::stores::log::{create_topic, partition_count, send_error};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -46,6 +47,7 @@ pub(super) enum BadRecord<'a> {
 pub(super) struct Attempts {
     count: u32,
     since: Option<Instant>,
+    pub stall: Stall,
 }
 
 impl Attempts {
@@ -138,6 +140,8 @@ impl ErrorHandler {
             self.control.metrics.failures.add(1);
             self.control.metrics.retries.add(1);
             self.warn(&failure.to_string(), "retrying a record");
+            let what = format!("it keeps retrying a record in the stage {}", failure.stage.name());
+            self.control.monitor.failed(&mut attempts.stall, &what, &failure.error.message);
             if self.control.sleep(attempts.next_delay(self.max_retry_delay).min(left)).await {
                 return Ok(Remedy::Retry);
             }
@@ -169,6 +173,13 @@ impl ErrorHandler {
                 value,
                 "a record failed"
             );
+        }
+        if failure.error.kind == ErrorKind::Data && !self.tolerates {
+            let position = match record {
+                BadRecord::Consumed(record) => format!("{} at offset {}", record.partition, record.offset),
+                BadRecord::Polled(_) | BadRecord::Sent => "a record".to_owned(),
+            };
+            *self.control.monitor.bad_record.lock() = Some(format!("{position} in the stage {}", failure.stage.name()));
         }
         match failure.error.kind {
             ErrorKind::Data if self.tolerates => {}
@@ -214,6 +225,7 @@ impl ErrorHandler {
         self.control.metrics.retries.add(1);
         self.warn(&error.message, "retrying");
         self.control.set_detail("retrying", error.message.clone().into());
+        self.control.monitor.failed(&mut attempts.stall, "its calls to the other system keep failing", &error.message);
         attempts.next_delay(self.max_retry_delay.min(MAX_CALL_RETRY_DELAY))
     }
 
@@ -238,7 +250,8 @@ impl ErrorHandler {
         // They stay listed while this call waits, because a source may flush from two tasks at once.
         loop {
             let Some(delivery) = queue.unacknowledged.lock().last().cloned() else { return Ok(()) };
-            let _ = delivery.await;
+            let cause = "Kafka has not acknowledged a record for the dead letter queue";
+            let _ = self.control.monitor.watch(KAFKA_PATIENCE, cause, delivery).await;
             let mut unacknowledged = queue.unacknowledged.lock();
             let outcome = |delivery: &Delivery| {
                 futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()))

@@ -166,6 +166,7 @@ impl ExactlyOnce {
         let (changes, store) = (open.offsets.take(), &self.shared.offsets.store);
         let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
         let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
+        self.shared.control.monitor.store_differences().await?;
         store.before_primary_write(&changes).await?;
         write_entries(&self.shared.producer, topic, &entries).await?;
         self.shared.producer.commit_transaction().await.map_err(|error| transaction_error(&error))?;

@@ -9,6 +9,7 @@
 //! | When are a source's offsets stored? | `source.rs`, with `at_least_once.rs` or `exactly_once.rs` |
 //! | When are a sink's offsets committed? | `sink.rs` |
 //! | How is a failed task restarted? | `restart.rs` |
+//! | When does a task raise a condition? | `monitor.rs`, `observer.rs` |
 
 mod at_least_once;
 mod control;
@@ -16,6 +17,8 @@ mod errors;
 mod exactly_once;
 mod host;
 mod keys;
+mod monitor;
+mod observer;
 mod offsets;
 pub(crate) mod pipeline;
 mod restart;
@@ -30,6 +33,7 @@ mod topics;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use conditions::Conditions;
 use connect_api::{FileAccess, Properties, Result};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -57,6 +61,8 @@ pub(crate) struct TaskEnvironment {
     pub offsets: OffsetStore,
     /// From [`Metrics::new`], which takes an `observe::Registry`.
     pub metrics: Arc<Metrics>,
+    /// The worker's conditions.
+    pub conditions: Conditions,
 }
 
 /// A task to run.

@@ -23,8 +23,15 @@ impl TaskEnvironment {
                 let (producer, consumer) = (client(Client::Producer), client(Client::Consumer));
                 // The reader must see what the producer writes, also if only the producer has overrides.
                 let consumer = if is_other_cluster { producer.clone() } else { consumer };
-                let log =
-                    LogSettings { topic, key_prefix: "offset.storage", single_partition: false, producer, consumer };
+                let conditions = self.conditions.clone();
+                let log = LogSettings {
+                    topic,
+                    key_prefix: "offset.storage",
+                    single_partition: false,
+                    producer,
+                    consumer,
+                    conditions,
+                };
                 Some(OffsetStore::in_topic(log).await?)
             }
             None => None,

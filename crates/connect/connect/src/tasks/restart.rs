@@ -4,6 +4,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Raiser;
+use conditions::table::services::{TASK_FAILED, TASK_STALLED};
 use connect_api::{Config, ConnectorContext, ConnectorType, Error, ErrorKind, Result};
 use futures_util::FutureExt;
 use runtime::Clock;
@@ -14,11 +16,18 @@ use types::Backoff;
 use super::control::Control;
 use super::host::Start;
 use super::keys::{check_overrides, common_keys, find_connector, joined};
+use super::monitor::{Monitor, PLUGIN_PATIENCE};
 use super::sink::Caution;
 use super::{Target, TaskEnvironment, TaskOwner, TaskSpec, TaskState, sink, source};
+use crate::{cause, stall};
 
 /// A task that has run for this long is healthy again: its next failure starts with the shortest back-off.
 const HEALTHY_AFTER: Duration = Duration::from_secs(300);
+/// A task that has failed repeatedly and has no records to move has recovered when it has run for this long.
+const RECOVERED_AFTER: Duration = Duration::from_secs(8);
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a task that has stopped may take to store its last differences.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When a failed task restarts.
 #[derive(Clone, Copy, Debug)]
@@ -53,15 +62,24 @@ pub(super) async fn supervise(
     owner: Arc<dyn TaskOwner>,
     targets: watch::Receiver<Target>,
 ) {
-    let control = Arc::new(Control::new(owner, environment.metrics.task(&spec.connector, spec.task), targets));
+    let metrics = environment.metrics.task(&spec.connector, spec.task);
+    let control = Arc::new(Control::new(owner, metrics, Monitor::new(&environment, &spec), targets));
+    let running = async {
+        run_with_restarts(&environment, &spec, &control).await;
+        // The log has them if this fails.
+        let _ = tokio::time::timeout(STORE_TIMEOUT, control.monitor.store_differences()).await;
+    };
     tokio::select! {
-        () = run_with_restarts(&environment, &spec, &control) => {}
+        () = running => {}
         () = control.report_details() => {}
+        () = control.monitor.keep_storing_differences() => {}
     }
 }
 
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
     let (mut attempts, mut caution, mut has_repeated) = (0, Caution::None, false);
+    let failure = environment.conditions.raiser();
+    let mut needs_progress = false;
     loop {
         let is_restart = caution != Caution::None;
         match control.target() {
@@ -81,9 +99,11 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             control.update(|status| status.restarts += 1);
         }
         let started = Instant::now();
-        let Err(mut error) = catch_panic(Box::pin(run_once(environment, spec, control, caution))).await else {
-            return;
+        let outcome = tokio::select! {
+            outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
+            never = clear_after_recovery(control, &failure, needs_progress), if is_restart => match never {},
         };
+        let Err(mut error) = outcome else { return };
         if started.elapsed() >= HEALTHY_AFTER {
             (attempts, has_repeated) = (0, false);
         }
@@ -93,6 +113,9 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
                 Error::fatal(format!("{error}; each restart repeats records, so the task waits for a user's restart"));
         }
         let delay = environment.settings.restart.delay(&error, attempts);
+        // A start proves nothing if the task keeps failing after it.
+        needs_progress = attempts > 0 && *control.metrics.state.lock() == TaskState::Running;
+        raise_failure(control, &failure, &error, delay.is_some());
         report_failure(spec, control, &error, delay);
         match delay {
             Some(delay) => control.sleep(delay).await,
@@ -102,6 +125,38 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         caution = if may_last { Caution::SingleRecords } else { Caution::Batches };
         attempts = attempts.saturating_add(1);
     }
+}
+
+/// Clears the failure when the restarted task runs, or with `needs_progress` when it has also committed records or kept
+/// running. It never returns.
+async fn clear_after_recovery(control: &Control, failure: &Raiser, needs_progress: bool) -> std::convert::Infallible {
+    let metrics = &control.metrics;
+    let (written, commits) = (metrics.written.value(), metrics.commits.value());
+    while *metrics.state.lock() == TaskState::Failed {
+        tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
+    }
+    let started = Instant::now();
+    let has_progressed = || metrics.written.value() > written && metrics.commits.value() > commits;
+    while needs_progress && !has_progressed() && started.elapsed() < RECOVERED_AFTER {
+        tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
+    }
+    failure.clear();
+    std::future::pending().await
+}
+
+fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: bool) {
+    if control.target() == Target::Stop {
+        return;
+    }
+    let what = match control.monitor.bad_record.lock().take() {
+        Some(position) => format!("it cannot process {position}"),
+        None if *control.metrics.state.lock() == TaskState::Running => "it has ended with an error".to_owned(),
+        None => "it cannot start".to_owned(),
+    };
+    let next = if restarts { "the worker keeps restarting it" } else { "it waits for a restart" };
+    let cause = format!("{}; {next}", cause::summary(&what, &error.message));
+    let condition = control.monitor.condition(&TASK_FAILED, &cause);
+    if restarts { failure.raise(condition) } else { failure.raise_now(condition) }
 }
 
 fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Option<Duration>) {
@@ -131,8 +186,13 @@ async fn run_once(
     caution: Caution,
 ) -> Result<()> {
     environment.metrics.task_startup_attempts.add(1);
+    let is_slow = || {
+        control.report_again();
+        control.monitor.condition(&TASK_STALLED, "its start waits for Kafka or for the other system")
+    };
+    let starting = Box::pin(start(environment, spec, control, caution));
     let started = tokio::select! {
-        started = start(environment, spec, control, caution) => started,
+        started = stall::watch(&environment.conditions, PLUGIN_PATIENCE, is_slow, starting) => started,
         () = control.stopped() => return Ok(()),
     };
     let running = started.inspect_err(|_| environment.metrics.task_startup_failures.add(1))?;
@@ -169,6 +229,7 @@ async fn start(
     }
     let (reporter, name, task) = (control.clone(), spec.connector.clone(), spec.task);
     config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
+    config.warnings().observe(control.clone());
     let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());
     let start = Start { environment: environment.clone(), spec, common, connector, context, control: control.clone() };
     Ok(match direction {

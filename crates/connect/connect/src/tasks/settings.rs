@@ -192,7 +192,10 @@ impl TaskSettings {
 
     /// An admin client with a connector's overrides.
     pub fn admin(&self, connector: &Properties) -> Result<Admin> {
-        let config = AdminConfig::from_properties(self.client_properties(Client::Admin, connector));
+        let mut properties = self.client_properties(Client::Admin, connector);
+        let name = connector.get("name").map_or("", String::as_str);
+        add_defaults(&mut properties, &[("client.id", &format!("connector-adminclient-{name}"))]);
+        let config = AdminConfig::from_properties(properties);
         Admin::new(config.map_err(Error::fatal)?.0).map_err(Error::fatal)
     }
 

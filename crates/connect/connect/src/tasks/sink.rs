@@ -13,18 +13,23 @@ use connect_api::{
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
 
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::{CommitRequest, Services, Start};
+use super::monitor::PLUGIN_PATIENCE;
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
 use super::topics::ActiveTopics;
-use super::{Target, TaskState};
+use super::{Client, Target, TaskState};
+use crate::stall::{KAFKA_PATIENCE, Stall};
 
 /// The loop is woken by events, so a poll may wait for long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+/// After a failure, a poll that lasts this long without an error shows that the consumer works again.
+const RECOVERY_POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an ending task may take to stop, and again to leave its group.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shortest wait before offsets that the task has held back are requested again.
@@ -80,34 +85,48 @@ struct Member {
     /// The partitions that the task has opened, with their committed offsets.
     open: BTreeMap<TopicPartition, Option<CommittedOffset>>,
     requests: mpsc::Receiver<CommitRequest>,
+    control: Arc<Control>,
 }
 
 impl Member {
     /// Awaits a method of the task, and meanwhile makes the commits that the task requests.
     async fn serve<T>(&mut self, mut call: impl Future<Output = T> + Unpin) -> T {
-        loop {
-            tokio::select! {
-                biased;
-                outcome = &mut call => return outcome,
-                Some(request) = self.requests.recv() => self.respond(request).await,
+        let control = self.control.clone();
+        let serving = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    outcome = &mut call => return outcome,
+                    Some(request) = self.requests.recv() => self.respond(request).await,
+                }
             }
-        }
+        };
+        control.monitor.watch(PLUGIN_PATIENCE, "a call to the other system does not return", serving).await
     }
 
     async fn respond(&mut self, (offsets, done): CommitRequest) {
         let assignment = self.consumer.assignment();
         let outcome = match offsets.keys().find(|it| !assignment.contains(it) || !self.open.contains_key(it)) {
             Some(partition) => Err(Error::failed(format!("{partition} is not assigned to this task"))),
-            None => self.commit(offsets).await.map_err(|error| match error {
-                CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
-                _ => Error::retriable(error),
-            }),
+            None => self.commit_requested(offsets).await,
         };
         let _ = done.send(outcome);
     }
 
+    async fn commit_requested(&mut self, offsets: SinkOffsets) -> Result<()> {
+        self.control.monitor.store_differences().await?;
+        self.commit(offsets).await.map_err(|error| match error {
+            CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
+            _ => Error::retriable(error),
+        })
+    }
+
     async fn commit(&mut self, offsets: SinkOffsets) -> Result<(), CommitError> {
-        self.consumer.commit_offsets(offsets.clone()).await?;
+        let committing = self.consumer.commit_offsets(offsets.clone());
+        self.control
+            .monitor
+            .watch(KAFKA_PATIENCE, "the group coordinator has not committed the offsets", committing)
+            .await?;
         self.open.extend(offsets.into_iter().map(|(partition, offset)| (partition, Some(offset))));
         Ok(())
     }
@@ -129,6 +148,8 @@ pub(super) struct Sink {
     /// The records that the task has not taken yet.
     batch: Vec<SinkRecord>,
     attempts: Attempts,
+    failed_polls: Stall,
+    failed_commits: Stall,
     /// When `put` is repeated after a retriable error.
     retry_at: Option<Instant>,
     /// When the task wants a call of `put` without records.
@@ -139,6 +160,7 @@ pub(super) struct Sink {
     single_records: usize,
     /// The consumer's partitions are paused.
     is_held: bool,
+    _watch: Option<AbortOnDropHandle<()>>,
 }
 
 impl Sink {
@@ -158,9 +180,15 @@ impl Sink {
             None => consumer.subscribe(start.common.list("topics")),
         };
         subscribed.map_err(Error::fatal)?;
+        // The worker watches its own cluster.
+        let properties = settings.client_properties(Client::Consumer, &start.spec.properties);
+        let is_other_cluster =
+            settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
+        let watch = || AbortOnDropHandle::new(tokio::spawn(watch_cluster(consumer.admin().clone(), control.clone())));
+        let _watch = is_other_cluster.then(watch);
         Ok(Sink {
             task,
-            member: Member { consumer, open: BTreeMap::new(), requests },
+            member: Member { consumer, open: BTreeMap::new(), requests, control: control.clone() },
             events,
             pipeline,
             errors,
@@ -168,6 +196,8 @@ impl Sink {
             control,
             batch: Vec::new(),
             attempts: Attempts::default(),
+            failed_polls: Stall::default(),
+            failed_commits: Stall::default(),
             retry_at: None,
             wake_at: None,
             commit_at: None,
@@ -175,6 +205,7 @@ impl Sink {
             cautious_batches: if caution == Caution::None { 0 } else { CAUTIOUS_BATCHES },
             single_records: if caution == Caution::SingleRecords { SINGLE_RECORDS } else { 0 },
             is_held: false,
+            _watch,
         })
     }
 
@@ -197,6 +228,7 @@ impl Sink {
         loop {
             self.hold(target == Target::Pause || self.retry_at.is_some());
             let put_at = self.retry_at.or(self.wake_at).filter(|_| target == Target::Run);
+            let timeout = if self.failed_polls.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
             tokio::select! {
                 biased;
                 Some(event) = self.events.recv() => self.rebalance(event).await?,
@@ -210,7 +242,7 @@ impl Sink {
                 Some(request) = self.member.requests.recv() => self.member.respond(request).await,
                 () = until(self.commit_at) => self.commit().await?,
                 () = until(put_at) => self.put().await?,
-                polled = self.member.consumer.poll(POLL_TIMEOUT) => match polled {
+                polled = self.member.consumer.poll(timeout) => match polled {
                     Ok(records) => self.receive(records).await?,
                     Err(error) => self.poll_failed(&error).await?,
                 },
@@ -234,6 +266,7 @@ impl Sink {
             Target::Run => self.control.set_state(TaskState::Running),
             Target::Pause => {
                 self.commit().await?;
+                self.attempts.stall.succeeded();
                 self.control.set_state(TaskState::Paused);
             }
             Target::Stop => {
@@ -250,6 +283,7 @@ impl Sink {
             return Err(Error::failed(error));
         }
         self.errors.warn(&error.to_string(), "cannot read from Kafka; retrying");
+        self.control.monitor.failed(&mut self.failed_polls, "it cannot read from Kafka", &error.to_string());
         self.control.sleep(MIN_RECOMMIT_DELAY).await;
         Ok(())
     }
@@ -315,6 +349,7 @@ impl Sink {
     }
 
     async fn receive(&mut self, records: ConsumerRecords) -> Result<()> {
+        self.failed_polls.succeeded();
         self.report_deleted();
         if records.is_empty() {
             // Transaction markers advance the positions without records.
@@ -449,6 +484,7 @@ impl Sink {
         let consumed = self.consumed();
         self.commit_at = None;
         if self.member.open.is_empty() {
+            self.failed_commits.succeeded();
             return Ok(());
         }
         let outcome = match self.member.serve(self.task.flush(consumed.clone())).await {
@@ -459,11 +495,15 @@ impl Sink {
             Err(error) if error.kind == ErrorKind::Retriable => {
                 self.control.metrics.commit_failures.add(1);
                 self.errors.warn(&error.message, "cannot commit the offsets; retrying");
+                let what = "it cannot flush its records or commit their offsets";
+                self.control.monitor.failed(&mut self.failed_commits, what, &error.message);
             }
-            outcome => outcome?,
+            outcome => outcome.inspect(|()| self.failed_commits.succeeded())?,
         }
         if consumed.iter().any(|(partition, position)| self.is_ahead(partition, position)) {
             self.commit_at = Some(Instant::now() + self.commit_interval.max(MIN_RECOMMIT_DELAY));
+        } else {
+            self.failed_commits.succeeded();
         }
         self.schedule_wake();
         Ok(())
@@ -471,6 +511,7 @@ impl Sink {
 
     async fn commit_safe(&mut self, mut safe: SinkOffsets) -> Result<()> {
         self.errors.flush().await?;
+        self.control.monitor.store_differences().await?;
         let member = &mut self.member;
         safe.retain(|partition, offset| member.open.contains_key(partition) && !member.is_committed(partition, offset));
         if safe.is_empty() {
@@ -485,6 +526,21 @@ impl Sink {
         })?;
         self.control.metrics.commits.add(1);
         Ok(())
+    }
+}
+
+/// A consumer retries an unreachable cluster without an error, which would look like an idle topic.
+async fn watch_cluster(admin: vltava_client::Admin, control: Arc<Control>) {
+    const INTERVAL: Duration = Duration::from_secs(3);
+    let mut stall = Stall::default();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        match admin.within(INTERVAL).describe_cluster(false).await {
+            Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => {
+                control.monitor.failed(&mut stall, "it cannot reach the cluster of its consumer", &error.to_string());
+            }
+            _ => stall.succeeded(),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use connect_api::{Delivered, Error, ErrorKind, Result, SourceBatch, SourceTask, Task};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use vltava_client::{Producer, RecordMetadata};
 
 use super::at_least_once::AtLeastOnce;
@@ -16,11 +17,18 @@ use super::host::{Services, Start, StoredOffsets};
 use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
 use crate::offsets::{Change, canonical};
+use crate::stall::KAFKA_PATIENCE;
 
 /// How long a stopping task's `poll` may ignore the interruption before it is cancelled.
 const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed task may take to store its offsets, and again to stop.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a retriable error, a `poll` that lasts this much longer than twice the failed one waits for data, so it works.
+const RECOVERY_MARGIN: Duration = Duration::from_secs(3);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
+/// The cause of a source whose records do not reach Kafka.
+pub(super) const UNACKNOWLEDGED: &str =
+    "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas";
 
 /// Something that the loop passes on to the task, or that ends it. The limit on bytes in flight bounds their number.
 pub(super) enum Notice {
@@ -57,6 +65,8 @@ pub(super) fn delivered(metadata: &RecordMetadata) -> Option<Delivered> {
 pub(super) struct Shared {
     pub producer: Producer,
     pub max_bytes_in_flight: usize,
+    /// How long an acknowledgement may take before the task is stalled.
+    pub patience: Duration,
     pub offsets: Arc<StoredOffsets>,
     pub errors: Arc<ErrorHandler>,
     pub control: Arc<Control>,
@@ -84,6 +94,7 @@ pub(super) struct Source {
     /// The notice that has interrupted the last poll.
     first_notice: Option<Notice>,
     interrupt: watch::Sender<bool>,
+    patience: Duration,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
 }
@@ -93,6 +104,7 @@ impl Source {
         let (environment, spec, control) = (&start.environment, &start.spec, start.control.clone());
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
+        let patience = KAFKA_PATIENCE + config.linger;
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
             false => Producer::new(config).map_err(Error::fatal)?,
@@ -106,6 +118,7 @@ impl Source {
         let shared = Shared {
             producer,
             max_bytes_in_flight,
+            patience,
             offsets: offsets.clone(),
             errors: errors.clone(),
             control: control.clone(),
@@ -121,7 +134,17 @@ impl Source {
         else {
             return Err(Error::fatal("the source connector started a sink task"));
         };
-        Ok(Source { task: Some(task), sender, guarantee, notices, first_notice: None, interrupt, errors, control })
+        Ok(Source {
+            task: Some(task),
+            sender,
+            guarantee,
+            notices,
+            first_notice: None,
+            interrupt,
+            patience,
+            errors,
+            control,
+        })
     }
 
     /// Runs until the task fails or is told to stop.
@@ -144,6 +167,8 @@ impl Source {
 
     async fn poll_and_send(&mut self) -> Result<()> {
         let mut attempts = Attempts::default();
+        let (control, errors) = (self.control.clone(), self.errors.clone());
+        let mut recovery_time = None;
         loop {
             self.pass_notices().await?;
             let target = self.control.target();
@@ -153,20 +178,34 @@ impl Source {
                 return Ok(());
             } else if target == Target::Pause && may_pause {
                 self.commit().await?;
+                attempts.stall.succeeded();
                 self.control.set_state(TaskState::Paused);
                 self.control.changed(Target::Pause).await;
                 self.control.set_state(TaskState::Running);
                 continue;
             }
-            let batch = match self.poll(target).await {
+            let began = Instant::now();
+            // An idle source that has reconnected returns nothing.
+            let recovery = async {
+                until(recovery_time.take().map(|time| began + time)).await;
+                errors.call_succeeded(&mut attempts);
+                std::future::pending().await
+            };
+            let polled = tokio::select! {
+                biased;
+                polled = self.poll(target) => polled,
+                never = recovery => never,
+            };
+            let batch = match polled {
                 Err(error) if error.kind == ErrorKind::Retriable => {
+                    recovery_time = Some((began.elapsed() * 2 + RECOVERY_MARGIN).min(MAX_RECOVERY_TIME));
                     let delay = self.errors.call_failed(&error, &mut attempts);
                     let _ = tokio::time::timeout(delay, self.control.changed(target)).await;
                     SourceBatch::default()
                 }
                 outcome => outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?,
             };
-            self.send(batch).await?;
+            control.monitor.watch(self.patience, UNACKNOWLEDGED, self.send(batch)).await?;
             // A busy source must not keep its thread from the producer and from other tasks.
             tokio::task::yield_now().await;
         }
@@ -223,7 +262,9 @@ impl Source {
         match &mut self.guarantee {
             Guarantee::AtLeastOnce(acknowledger) => acknowledger.flush().await,
             Guarantee::ExactlyOnce(transactions) if transactions.waits_for_connector() => {}
-            Guarantee::ExactlyOnce(transactions) => transactions.commit().await?,
+            Guarantee::ExactlyOnce(transactions) => {
+                self.control.monitor.watch(self.patience, UNACKNOWLEDGED, transactions.commit()).await?;
+            }
         }
         self.pass_notices().await
     }

@@ -27,7 +27,10 @@ impl Connector for Counter {
         Vec::from_iter(wrong.map(|pin| ConfigError::new("pin", format!("{pin} is wrong"))))
     }
 
-    async fn tasks(&self, _: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+    async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
+        if context.config.text("pin") == "indivisible-pin" {
+            return Err(Error::fatal("row 4711: permission denied"));
+        }
         Ok(vec![Properties::new(); max_tasks])
     }
 
@@ -49,6 +52,10 @@ impl Connector for Counter {
         let partition = SourcePartition::from_iter([("task".to_owned(), context.task.into())]);
         let next = context.host.offset(&partition).await?.map_or(0, |offset| offset["next"].as_u64().unwrap() as usize);
         context.host.set_detail("first", next.into());
+        if context.connector.config.text("pin") == "differing-pin" && next == 0 {
+            context.connector.config.warnings().copy_differs("a.t (truncate)", Some("a.t"), "a TRUNCATE was skipped");
+            context.connector.config.warnings().copy_differs("log (gap)", None, "changes were missed");
+        }
         Ok(Task::Source(Box::new(Counting { context, partition, next })))
     }
 }
@@ -63,6 +70,9 @@ struct Counting {
 impl SourceTask for Counting {
     async fn poll(&mut self) -> Result<SourceBatch> {
         let config = &self.context.connector.config;
+        if config.text("pin") == "crashing-pin" {
+            return Err(Error::failed("it fails after each start"));
+        }
         if self.next >= config.count("count") {
             self.context.host.interrupted().await;
             return Ok(SourceBatch::default());

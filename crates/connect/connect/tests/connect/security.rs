@@ -10,7 +10,7 @@ use crate::harness::{Api, QUICK_GROUPS, broker, config, counter};
 const JAAS: &str =
     r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret";"#;
 const CONNECTOR_READS: [&str; 7] = ["", "/config", "/status", "/tasks", "/tasks/0/status", "/topics", "/offsets"];
-const WRITES: [&str; 17] = [
+const WRITES: [&str; 18] = [
     "POST /connectors",
     "POST /connectors/try",
     "PUT /connectors/c/config",
@@ -25,6 +25,7 @@ const WRITES: [&str; 17] = [
     "PUT /connectors/c/topics/reset",
     "PATCH /connectors/c/offsets",
     "DELETE /connectors/c/offsets",
+    "DELETE /connectors/c/differences",
     "PUT /connector-plugins/Counter/config/validate",
     "PUT /admin/loggers/root",
     "PUT /admin/loggers/root?scope=cluster",

@@ -81,6 +81,7 @@ impl Connector for FileSource {
             position,
             invalid_lines: 0,
             is_missing: false,
+            opening: context.connector.config.warnings().retrying_in_background("open its file"),
             host: context.host,
         })))
     }
@@ -107,6 +108,7 @@ struct Lines {
     position: u64,
     invalid_lines: u64,
     is_missing: bool,
+    opening: connect_api::Retrying,
     host: Arc<dyn TaskHost>,
 }
 
@@ -198,6 +200,10 @@ impl Lines {
     }
 
     fn set_missing(&mut self, is_missing: bool) {
+        match is_missing {
+            true => self.opening.failed("the file does not exist"),
+            false => self.opening.succeeded(),
+        }
         if std::mem::replace(&mut self.is_missing, is_missing) != is_missing {
             self.host.set_detail("waiting_for_file", is_missing.then_some(&*self.name).into());
             if is_missing {

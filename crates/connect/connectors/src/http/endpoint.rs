@@ -81,6 +81,7 @@ impl Endpoint {
     /// Sends a body, with retries. An error of the kind `Data` means that the server rejects this body.
     pub(super) async fn send(&self, url: &Url, body: Bytes) -> Result<()> {
         let (mut retries, mut may_renew) = (self.config.count("max.retries"), self.oauth.is_some());
+        let mut retrying = self.config.warnings().retrying("send a request to the server");
         loop {
             let mut request = self.client.request(self.method.clone(), url.clone()).headers(self.headers.clone());
             if let Some(token) = self.token().await? {
@@ -107,6 +108,7 @@ impl Endpoint {
                     }
                 }
             };
+            retrying.failed(&cause);
             retries = retries.checked_sub(1).ok_or_else(|| Error::failed(cause))?;
             tokio::time::sleep(wait.unwrap_or(self.config.millis("retry.backoff.ms"))).await;
         }

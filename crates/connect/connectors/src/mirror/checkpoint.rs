@@ -76,6 +76,7 @@ impl Connector for MirrorCheckpoint {
         let syncs =
             Syncs { consumer: flow.consumer(side)?, partition: TopicPartition::new(topic, 0), runs: BTreeMap::new() };
         let (target, emitted) = (commits.then_some(target), BTreeMap::new());
+        let translating = flow.config().warnings().retrying_in_background("translate the offsets of groups");
         Ok(Task::Source(Box::new(CheckpointTask {
             host: context.host,
             flow,
@@ -83,6 +84,7 @@ impl Connector for MirrorCheckpoint {
             target,
             syncs,
             emitted,
+            translating,
             untranslated: Vec::new(),
             due: Instant::now(),
         })))
@@ -146,6 +148,7 @@ struct CheckpointTask {
     /// The upstream and downstream offsets of the last checkpoint of each group and partition.
     emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
     /// The first offsets of the last round that no run covers.
+    translating: connect_api::Retrying,
     untranslated: Vec<String>,
     due: Instant,
 }
@@ -216,6 +219,10 @@ impl SourceTask for CheckpointTask {
             tracing::warn!(?offsets, "no offset sync covers these offsets of groups, so they are not translated");
         }
         self.host.set_detail("untranslated_offsets", untranslated.into());
+        match failures.values().next() {
+            Some(error) => self.translating.failed(error),
+            None => self.translating.succeeded(),
+        }
         self.host.set_detail("failed_groups", Some(failures).filter(|it| !it.is_empty()).into());
         self.due = Instant::now() + interval(self.flow.config()).unwrap_or(READ_TIMEOUT);
         Ok(batch)

@@ -192,6 +192,7 @@ impl Flow {
     fn client(&self, side: &str, kind: &str, defaults: &[(&str, &str)]) -> Result<Properties, ConfigError> {
         let mut properties: Properties =
             defaults.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        properties.insert("client.id".to_owned(), format!("connector-{side}-{kind}-{}", self.context.name));
         let prefixes = [
             format!("{side}.cluster."),
             format!("{kind}."),

@@ -158,6 +158,7 @@ impl CopyTask {
         if !context.is_trial {
             Copies::new(&flow, sources.iter().map(|it| &*it.topic))?.create().await?;
             start_jobs(&flow, &sources, &mut jobs)?;
+            jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
             syncs = sync_producer(&flow).await?;
         }
         Ok(CopyTask {
@@ -219,6 +220,8 @@ impl CopyTask {
         let first = self.consumer.position(&partition).await?;
         if first > offset {
             let reason = "the source deleted the records before they were copied";
+            let message = format_args!("{partition} from offset {offset} to {first}: {reason}");
+            self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
             self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
         }
         Ok(())
@@ -263,7 +266,10 @@ impl SourceTask for CopyTask {
                 self.rewind(partition, offset).await
             }
             Err(ConsumerError::Truncated { partition, position, end: Some(end) }) => {
-                tracing::warn!(%partition, position, end, "the source was truncated; the copy keeps the lost records");
+                let message = format!(
+                    "{partition} from offset {position} to {end}: the source was truncated; the copy keeps the lost records"
+                );
+                self.warnings.copy_differs(&format!("{} (truncated)", partition.topic), None, message);
                 self.host.set_detail("source_truncated", format!("{partition} from offset {position} to {end}").into());
                 self.consumer.seek(&partition, end)
             }
@@ -310,15 +316,33 @@ async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
     Ok(Some((flow.producer(side)?, topic)))
 }
 
+/// A consumer retries an unreachable cluster without an error, which would look like an idle source.
+async fn watch_source(admin: vltava_client::Admin, mut retrying: connect_api::Retrying) {
+    const INTERVAL: Duration = Duration::from_secs(3);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        match admin.within(INTERVAL).describe_cluster(false).await {
+            Err(error) if error.code() != Some(vltava_client::ErrorCode::UnsupportedVersion) => retrying.failed(error),
+            _ => retrying.succeeded(),
+        }
+    }
+}
+
 /// The task that copies a topic's first partition also copies its configuration and ACLs.
 fn start_jobs(flow: &Flow, sources: &[TopicPartition], jobs: &mut JoinSet<()>) -> Result<()> {
     let copies = Arc::new(Copies::new(flow, sources.iter().filter(|it| it.partition == 0).map(|it| &*it.topic))?);
     for (job, is_acls) in [("sync.topic.configs", false), ("sync.topic.acls", true)] {
         let (Some(interval), copies) = (flow::interval(flow.config(), job), copies.clone()) else { continue };
+        let operation = if is_acls { "copy ACLs" } else { "copy topic configurations" };
+        let mut retrying = flow.config().warnings().retrying_in_background(operation);
         jobs.spawn(async move {
             loop {
-                if let Err(error) = if is_acls { copies.sync_acls().await } else { copies.sync_configs().await } {
-                    tracing::warn!(job, %error, "cannot update the copied topics");
+                match if is_acls { copies.sync_acls().await } else { copies.sync_configs().await } {
+                    Ok(()) => retrying.succeeded(),
+                    Err(error) => {
+                        tracing::warn!(job, %error, "cannot update the copied topics");
+                        retrying.failed(error);
+                    }
                 }
                 tokio::time::sleep(interval).await;
             }

@@ -49,6 +49,7 @@ impl Writer {
         let mut results = Vec::new();
         let max_bytes = Some(self.config.count("bulk.size.bytes")).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
         let (mut limit, mut retries) = (self.config.count("batch.size"), 0);
+        let mut retrying = self.config.warnings().retrying("write documents");
         let is_conditional = lane.iter().any(Operation::is_conditional);
         while !lane.is_empty() {
             let ready = if is_conditional { move_first_of_each_id_to_front(&mut lane) } else { lane.len() };
@@ -76,9 +77,11 @@ impl Writer {
             let (again, cause) = self.settle(sent, &mut results).await?;
             if again.len() < count {
                 retries = 0;
+                retrying.succeeded();
             }
             again.into_iter().rev().for_each(|operation| lane.push_front(operation));
             if let Some(cause) = cause {
+                retrying.failed(&cause);
                 self.server.back_off(&mut retries, cause).await?;
             }
         }

@@ -141,6 +141,7 @@ impl Server {
             body = encoder.write_all(&body).and_then(|()| encoder.finish()).map_err(Error::failed)?;
         }
         let (body, first, mut retries) = (Bytes::from(body), self.next_url.fetch_add(1, Ordering::Relaxed), 0);
+        let mut retrying = self.config.warnings().retrying("send a request to the cluster");
         loop {
             let mut request = self.client.request(method.clone(), self.url(first.wrapping_add(retries), path, query));
             if let Some(user) = self.config.get("connection.username") {
@@ -164,6 +165,7 @@ impl Server {
                 Ok(response) => return Ok(response),
                 Err(error) => format!("the request has failed: {error}; check `{URL}` and `read.timeout.ms`"),
             };
+            retrying.failed(&cause);
             self.back_off(&mut retries, cause).await?;
         }
     }

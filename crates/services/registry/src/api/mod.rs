@@ -13,7 +13,7 @@ use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use vltava_http::{Body, Caller, Query};
+use vltava_http::{Body, Caller, Operation, Query, Resource};
 
 use self::call::Call;
 use self::routes::{Handler, Read, Route};
@@ -28,7 +28,15 @@ const MEDIA_TYPES: [&str; 3] =
     ["application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json"];
 
 pub(crate) fn router(store: Arc<Store>) -> Router {
-    Router::new().fallback(move |request: Request| respond(store.clone(), request))
+    let (registry, conditions) = (observe::Registry::default(), store.monitor.conditions.clone());
+    registry.collect_with(move |page| conditions.print(page));
+    let metrics = axum::routing::get(move |caller: Caller| std::future::ready(metrics(&registry, &caller)));
+    Router::new().route("/metrics", metrics).fallback(move |request: Request| respond(store.clone(), request))
+}
+
+fn metrics(registry: &observe::Registry, caller: &Caller) -> Result<Response> {
+    caller.require(Operation::Describe, Resource::CLUSTER)?;
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], registry.print()).into_response())
 }
 
 async fn respond(store: Arc<Store>, request: Request) -> Response {

@@ -1,6 +1,8 @@
 //! The registry's I/O with the cluster and with other registries.
 
 mod forward;
+mod lost_ids;
+mod monitor;
 mod reader;
 mod topic;
 mod writer;
@@ -13,6 +15,7 @@ use vltava_client::{Admin, AdminConfig, Producer};
 use vltava_http::{ConfigError, HttpError};
 
 pub(crate) use self::forward::FORWARD_PATH;
+use self::monitor::Monitor;
 use self::reader::Reader;
 use crate::RegistryConfig;
 use crate::error::{Code, Result};
@@ -32,6 +35,7 @@ pub(crate) struct Store {
     pub(crate) config: Arc<RegistryConfig>,
     pub(crate) instance: Instance,
     pub(crate) reader: Reader,
+    pub(crate) monitor: Monitor,
     admin: OnceLock<Admin>,
     cluster_id: OnceLock<String>,
     peers: OnceLock<reqwest::Client>,
@@ -48,9 +52,11 @@ impl Store {
             None => OnceLock::new(),
         };
         let config = Arc::new(config);
+        let monitor = Monitor::start(&url, &config);
         Ok(Store {
             instance: Instance { id: u64::from_be_bytes(runtime::random_bytes()), url },
-            reader: Reader::start(config.clone()),
+            reader: Reader::start(config.clone(), monitor.conditions.raiser()),
+            monitor,
             config,
             admin: OnceLock::new(),
             cluster_id: OnceLock::new(),

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::Raiser;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -15,6 +16,7 @@ use vltava_client::{
     Consumer, ConsumerConfig, ConsumerError, ConsumerRecord, IsolationLevel, OffsetReset, OffsetSpec, TopicPartition,
 };
 
+use super::monitor::failing;
 use super::{Instance, store_failed, topic};
 use crate::RegistryConfig;
 use crate::error::{Code, Result};
@@ -68,7 +70,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn start(config: Arc<RegistryConfig>) -> Reader {
+    pub(super) fn start(config: Arc<RegistryConfig>, raiser: Raiser) -> Reader {
         let ((published, snapshots), (requests, queue)) =
             (watch::channel(Snapshot::default()), mpsc::channel(MAX_WAITING));
         let (load_timeout, partition) = (config.load_timeout, TopicPartition::new(config.topic.as_str(), 0));
@@ -80,6 +82,8 @@ impl Reader {
             decoding: VecDeque::new(),
             current: Snapshot::default(),
             topic_id: None,
+            raiser,
+            is_failing: false,
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(task.run(queue)));
         Reader { snapshots, requests, load_timeout, stale_until: watch::Sender::new(None), _task }
@@ -146,6 +150,9 @@ struct Task {
     decoding: VecDeque<Decoding>,
     current: Snapshot,
     topic_id: Option<[u8; 16]>,
+    raiser: Raiser,
+    /// The last attempt to read has failed.
+    is_failing: bool,
 }
 
 impl Task {
@@ -156,25 +163,52 @@ impl Task {
             let had_topic = self.published.borrow().has_topic;
             tokio::select! {
                 biased;
-                () = sleep_until(check_at), if had_topic => {
-                    // Requests report a failure that persists.
-                    let _ = Box::pin(self.check_topic()).await;
+                () = sleep_until(check_at), if had_topic || self.is_failing => {
+                    let outcome = Box::pin(self.check(had_topic)).await;
+                    self.note(&outcome, Raiser::raise);
                     check_at = Instant::now() + CHECK_INTERVAL;
                     continue;
                 }
                 _ = queue.recv_many(&mut waiting, MAX_WAITING) => {}
-                // A failure has been logged. The next request starts again.
-                _ = self.poll(IDLE_POLL), if follows => continue,
+                outcome = self.poll(IDLE_POLL), if follows => {
+                    self.note(&outcome, Raiser::raise);
+                    continue;
+                }
             }
             if waiting.is_empty() {
                 return;
             }
             let outcome = Box::pin(self.catch_up(&waiting)).await;
+            // The client has retried for `REQUEST_TIMEOUT`, or the error cannot pass.
+            self.note(&outcome, Raiser::raise_now);
+            if outcome.is_err() {
+                check_at = check_at.max(Instant::now() + CHECK_INTERVAL);
+            }
             for request in waiting.drain(..) {
                 // The request may have timed out.
                 let _ = request.done.send(outcome.clone());
             }
         }
+    }
+
+    fn note(&mut self, outcome: &Result<()>, raise: fn(&Raiser, conditions::Condition)) {
+        match outcome {
+            Err(error) => raise(&self.raiser, failing(&self.config.topic, "read", &error.message)),
+            Ok(()) if self.is_failing => self.raiser.clear(),
+            Ok(()) => {}
+        }
+        self.is_failing = outcome.is_err();
+    }
+
+    /// After a failure it also does what a request does, so that the condition ends without one.
+    async fn check(&mut self, had_topic: bool) -> Result<()> {
+        if had_topic {
+            self.check_topic().await?;
+        }
+        if self.is_failing && (self.current.has_topic || !had_topic) {
+            self.catch_up(&[CatchUp { end: None, done: oneshot::channel().0 }]).await?;
+        }
+        Ok(())
     }
 
     /// Lookups by id use the published snapshot without a request to this task, so it must not stay outdated.
@@ -304,7 +338,9 @@ impl Task {
 
     /// The topic will be read again. Until that is complete, the published snapshot stays.
     fn reset(&mut self, error: &dyn std::fmt::Display) -> vltava_http::HttpError {
-        tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
+        if !self.is_failing {
+            tracing::warn!(topic = self.config.topic, %error, "cannot read the Schema Registry's topic; it will be reloaded");
+        }
         (self.consumer, self.decoding, self.current) = (None, VecDeque::new(), Snapshot::default());
         store_failed(error)
     }

@@ -75,7 +75,12 @@ impl Store {
     /// Carries out a command that `caller` is authorized for, here or at the writer.
     pub(crate) async fn write(&self, caller: &Caller, command: Command) -> Result<Value> {
         let attempts = self.write_with_retries(caller, Arc::new(command));
-        tokio::time::timeout(WRITE_TIMEOUT, attempts).await.map_err(|error| timed_out(&error))?
+        let outcome =
+            tokio::time::timeout(WRITE_TIMEOUT, attempts).await.unwrap_or_else(|error| Err(timed_out(&error)));
+        if outcome.is_err() {
+            self.monitor.written(&outcome);
+        }
+        outcome
     }
 
     /// Carries out a command that another registry has forwarded. It never makes this one the writer.
@@ -117,7 +122,10 @@ impl Store {
         let other = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
         let forwarding_error = match other {
             Some(other) => match self.forward(other, caller, command).await {
-                Ok(outcome) => return Ok(outcome?),
+                Ok(outcome) => {
+                    self.monitor.written(&outcome);
+                    return Ok(outcome?);
+                }
                 Err(error) => Some(error),
             },
             None => None,
@@ -173,15 +181,25 @@ impl Store {
         if !has_topic {
             return Err(Failure::Fenced);
         }
-        let decision = match earlier {
+        let mut decision = match earlier {
             Some((earlier_state, decision)) if Arc::ptr_eq(&earlier_state, &state) => decision,
             _ => self.decide(&state, command).await?,
         };
+        if matches!(**command, Command::Register { .. }) && !decision.records.is_empty() {
+            let skip = self.skip_lost_ids(&state).await?;
+            if !skip.is_empty() {
+                let producer = slot.take().ok_or(Failure::Fenced)?;
+                let snapshot = self.commit(&producer, &skip, &[]).await?;
+                *slot = Some(producer);
+                decision = self.decide(&snapshot.state, command).await?;
+            }
+        }
         if !decision.records.is_empty() {
             // If the commit fails or is cancelled, its outcome is unknown. The slot then stays empty, and the next
             // write takes over again, which settles that outcome.
             let producer = slot.take().ok_or(Failure::Fenced)?;
             self.commit(&producer, &decision.records, &[]).await?;
+            self.monitor.written(&Ok(()));
             *slot = Some(producer);
         }
         Ok(decision.response)

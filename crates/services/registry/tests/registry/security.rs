@@ -64,6 +64,8 @@ async fn every_route_rejects_a_user_without_permissions() {
         assert_eq!(bob.get(path).await, visible);
     }
     anonymous.fails("GET /", Null, 401).await;
+    anonymous.fails("GET /metrics", Null, 401).await;
+    bob.fails("GET /metrics", Null, 403).await;
     anonymous.fails("POST /vltava/writer/1", Null, 401).await;
     with_password(&registry, "admin", "wrong").fails("GET /subjects", Null, 401).await;
     with_password(&registry, "admin", "").fails("GET /subjects", Null, 401).await;

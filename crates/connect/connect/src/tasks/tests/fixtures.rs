@@ -223,6 +223,7 @@ fn log_settings(proxy: &Proxy, topic: &str) -> LogSettings {
         single_partition: false,
         producer: client.clone(),
         consumer: client,
+        conditions: crate::stall::new_conditions("http://worker"),
     }
 }
 
@@ -253,6 +254,7 @@ impl Rig {
             files: Arc::new(TestHost::default()),
             offsets: OffsetStore::in_topic(log_settings(&proxy, "offsets")).await.unwrap(),
             metrics: crate::metrics::Metrics::new(&registry),
+            conditions: crate::stall::new_conditions("http://worker"),
         });
         Rig { broker, proxy, world, environment, registry }
     }

@@ -123,7 +123,7 @@ impl Lease {
         for (partition, CommittedOffset { offset, .. }) in std::mem::take(&mut self.in_doubt) {
             let message = "a write may reach MongoDB after those of the partition's next owner; check the documents, or \
                 reset the connector to this offset";
-            self.config.warnings().warn(&format!("{partition} at offset {offset} (late write)"), message);
+            self.config.warnings().copy_differs(&format!("{partition} at offset {offset} (late write)"), None, message);
         }
     }
 }

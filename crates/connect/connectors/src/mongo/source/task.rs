@@ -274,7 +274,7 @@ impl ChangeTask {
         };
         let (from, to) = (to_text(&self.token, Style::Relaxed)?, to_text(&next, Style::Relaxed)?);
         let reason = "the resume token has left the oplog, and changes after it were skipped";
-        self.config.warnings().warn(TOLERANCE, reason);
+        self.config.warnings().copy_differs(TOLERANCE, None, reason);
         self.host.skip_at(&from, 1, reason);
         let notice = json!({"error": error.context(reason).message, "from": from, "to": to});
         self.token = next;

@@ -160,7 +160,11 @@ impl SqlSinkTask {
              TOAST value; compare these rows with the source, and set REPLICA IDENTITY FULL there",
             mark.offset
         );
-        self.settings.warnings.warn(&format!("{}-{} (replayed)", partition.topic, partition.partition), message);
+        self.settings.warnings.copy_differs(
+            &format!("{}-{} (replayed)", partition.topic, partition.partition),
+            None,
+            message,
+        );
     }
 
     /// Reports the records of a committed batch that changed nothing, or whose rows lack a value.
@@ -183,7 +187,7 @@ impl SqlSinkTask {
                     "the row of {topic}-{partition} at offset {offset} was inserted without an unchanged TOAST value; \
                      set REPLICA IDENTITY FULL on the source table"
                 );
-                settings.warnings.warn(&format!("{} (incomplete)", operation.table.quoted_name), message);
+                settings.warnings.copy_differs(&format!("{} (incomplete)", operation.table.quoted_name), None, message);
             }
         }
     }

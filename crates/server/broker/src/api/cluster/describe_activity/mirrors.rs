@@ -2,6 +2,7 @@
 //!
 //! Authorization: Describe on the cluster to describe mirrors, DescribeConfigs to see their settings, Alter to change
 //! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
+//! Write on a topic shows which mirror makes it read-only, as a Produce request does.
 
 use metadata::Refusal;
 use security::{Operation, Resource};
@@ -42,8 +43,21 @@ async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Ref
     context.node.broker().mirrors.perform(&decode(tags)?).await
 }
 
+/// The mirror that maintains a topic, while the topic is read-only.
+fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
+    if !context.allows(Operation::Write, Resource::topic(topic)) {
+        return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Write on the topic"));
+    }
+    let state = context.node.cluster.image().read_only_topic(topic);
+    let mirror = state.map(|it| wire::mirror_response::Mirror { name: it.mirror().into(), ..Default::default() });
+    Ok(MirrorResponse { mirrors: mirror.into_iter().collect(), ..Default::default() })
+}
+
 async fn request(context: &Context, tags: &UnknownTags) -> Result<MirrorResponse, Refusal> {
     let request: MirrorRequest = decode(tags)?;
+    if request.action == "owner" {
+        return owner(context, &request.name);
+    }
     let operation = if request.action == "describe" { Operation::Describe } else { Operation::Alter };
     if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
         return Err(Refusal::new(

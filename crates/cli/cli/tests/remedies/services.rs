@@ -1,0 +1,209 @@
+//! The conditions of Connect, of the Schema Registry, and of the services in a node.
+
+use std::net::TcpListener;
+use std::path::Path;
+
+use tempfile::TempDir;
+use testkit::{BrokerProcess, eventually, free_port};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{Background, Operator, VLTAVA, start_node};
+
+const QUICK_GROUPS: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "0")];
+
+/// A worker's process, whose connectors use the files of one directory.
+struct Worker {
+    url: String,
+    _process: Background,
+}
+
+impl Worker {
+    fn start(node: &BrokerProcess, directory: &TempDir, flags: &str) -> Worker {
+        let (url, directory) = (format!("http://127.0.0.1:{}", free_port()), directory.path().display());
+        let line = format!(
+            "vltava connect serve --set listeners={url} --set bootstrap.servers={} --set offset.storage.partitions=1 \
+             --set status.storage.partitions=1 --set value.converter=StringConverter --set key.converter=StringConverter \
+             --set vltava.allowed.directories={directory} --set offset.storage.file.filename={directory}/offsets \
+             --log off {flags}",
+            node.address()
+        );
+        Worker { _process: Operator::of(node.address()).spawn(&line), url }
+    }
+
+    /// Runs `vltava connect ARGUMENTS` until it succeeds, because the worker may not listen yet.
+    async fn run(&self, arguments: &str) -> String {
+        let (operator, line) = (Operator::of("localhost:1"), format!("vltava connect {arguments} --url {}", self.url));
+        let mut output = Vec::new();
+        eventually(&line, async || {
+            let outcome = operator.try_run(&line);
+            output = outcome.stdout;
+            outcome.status.success()
+        })
+        .await;
+        String::from_utf8(output).unwrap()
+    }
+
+    async fn create(&self, name: &str, class: &str, keys: &[&str]) {
+        self.run(&format!("create --set name={name} --set connector.class={class} --set {}", keys.join(" --set ")))
+            .await;
+    }
+}
+
+async fn has_content(file: &Path, content: &str) {
+    eventually("the sink writes", async || std::fs::read_to_string(file).is_ok_and(|it| it == content)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_task_is_named_without_its_record_and_its_command_restarts_it() {
+    let (node, directory) = (start_node(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let operator = Operator::of(node.address());
+    let worker = Worker::start(&node, &directory, "--set vltava.task.restart.max.attempts=0");
+    operator.run("vltava topics create t --partitions 1 && echo private-value | vltava produce t");
+    let file = directory.path().join("out");
+    let keys = ["topics=t", &format!("file={}", file.display()), "transforms=a", "transforms.a.spec=int32"];
+    worker.create("copy", "FileStreamSink", &[&keys[..], &["'transforms.a.type=Cast$Value'"]].concat()).await;
+
+    let condition = operator.wait_for("task-failed").await;
+    assert!(condition["cause"].as_str().unwrap().contains("t-0 at offset 0"), "{condition}");
+    assert!(!condition.to_string().contains("private-value"), "{condition}");
+    assert_eq!(operator.try_run("vltava cluster health").status.code(), Some(3));
+    let command = condition["command"].as_str().unwrap();
+    eventually("the status shows it", async || worker.run("status copy").await.contains(command)).await;
+
+    operator.run("echo 7 | vltava produce t");
+    operator.run("vltava groups reset-offsets connect-copy --topic t --to-offset 1 --execute");
+    operator.run_all_commands(&condition);
+    has_content(&file, "7\n").await;
+    operator.wait_until_cleared("task-failed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_tasks_of_a_standalone_worker_continue_when_the_cause_is_gone() {
+    let (node, directory) = (start_node(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let (operator, worker) = (Operator::of(node.address()), Worker::start(&node, &directory, "--standalone"));
+    operator.run("vltava topics create t --partitions 1 && echo a | vltava produce t");
+    let (server, file) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), directory.path().join("in"));
+    let url = format!("http.url=http://{}/", server.local_addr().unwrap());
+    let (status, statuses) = tokio::sync::watch::channel("503 Service Unavailable");
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = server.accept().await {
+            let _ = socket.read(&mut [0; 4096]).await;
+            let response = format!("HTTP/1.1 {}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n", *statuses.borrow());
+            let _ = socket.write_all(response.as_bytes()).await;
+            let _ = socket.read(&mut [0; 4096]).await;
+        }
+    });
+    worker.create("hook", "http-sink", &["topics=t", &url, "max.retries=10000", "retry.backoff.ms=200"]).await;
+    worker.create("lines", "FileStreamSource", &["topic=t", &format!("file={}", file.display())]).await;
+
+    let (stalled, degraded) = (operator.wait_for("task-stalled").await, operator.wait_for("task-degraded").await);
+    assert!(stalled["cause"].as_str().unwrap().contains("503"), "{stalled}");
+    assert!(operator.run_command(&stalled).contains("retrying"));
+    assert!(operator.run_command(&degraded).contains("waiting_for_file"));
+    status.send_replace("200 OK");
+    std::fs::write(file, "b\n").unwrap();
+    operator.wait_until_cleared("task-stalled").await;
+    operator.wait_until_cleared("task-degraded").await;
+    eventually("both records are delivered", async || worker.run("offsets hook").await.contains(":2}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn worker_that_cannot_write_statuses_says_so_and_continues() {
+    let (node, directory) = (start_node(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let operator = Operator::of(node.address());
+    let worker = Worker::start(&node, &directory, "--set status.storage.max.message.bytes=100");
+    worker.create("copy", "FileStreamSink", &["topics=t", &format!("file={}/out", directory.path().display())]).await;
+    let condition = operator.wait_for("worker-stalled").await;
+    assert_eq!(condition["subject"]["topic"], "connect-status");
+    assert!(worker.run("status copy").await.contains("worker-stalled"));
+    operator.run("vltava configs alter --topic connect-status --set max.message.bytes=1000000");
+    operator.wait_until_cleared("worker-stalled").await;
+    operator.run_command(&condition);
+    assert!(operator.run("vltava consume connect-status").contains("RUNNING"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_them_on_the_way_back() {
+    const NAME: &str = "worker-on-standby";
+    let mut first = BrokerProcess::prepare(Path::new(VLTAVA), &QUICK_GROUPS);
+    let second = start_node(&QUICK_GROUPS).await;
+    let (primary, standby) = (Operator::of(first.address()), Operator::of(second.address()));
+    primary.run(&format!("vltava format -t dGhlLW90aGVyLWNsdXN0ZQ -c {}", first.configuration().display()));
+    first.start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("out");
+    let source = |node: &BrokerProcess| {
+        let source = directory.path().join("source.properties");
+        std::fs::write(&source, format!("bootstrap.servers={}\n", node.address())).unwrap();
+        source.display().to_string()
+    };
+    primary.run("vltava topics create t --partitions 1");
+    let old = Worker::start(&first, &directory, "");
+    old.create("copy", "FileStreamSink", &["topics=t", &format!("file={}", file.display())]).await;
+    eventually("the task runs", async || old.run("status copy").await.matches("RUNNING").count() == 2).await;
+    standby.run(&format!("vltava mirrors create forth --source {}", source(&first)));
+    let _new = Worker::start(&second, &directory, "");
+    let condition = standby.wait_for(NAME).await;
+    assert!(!standby.run("vltava groups list").contains("connect-cluster"));
+
+    drop(old);
+    standby.run_command(&condition);
+    standby.wait_until_cleared(NAME).await;
+    standby.run("echo a | vltava produce t");
+    has_content(&file, "a\n").await;
+
+    let old = Worker::start(&first, &directory, "");
+    let sink_is = |state: &str| primary.run("vltava groups describe connect-copy --json").contains(state);
+    old.run("list").await;
+    eventually("the former primary runs the sink", async || sink_is("Stable")).await;
+    primary.run(&format!("vltava mirrors create back --source {} --topics 'connect-.*' --truncate", source(&second)));
+    primary.wait_for(NAME).await;
+    eventually("the sink stops", async || sink_is("Empty")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn registry_that_cannot_read_or_write_its_topic_says_so() {
+    const NAME: &str = "registry-failing";
+    let listener = format!("127.0.0.1:{}", free_port());
+    let set = [("vltava.registry.listener", &*listener), ("vltava.registry.kafkastore.topic.config.unknown", "1")];
+    let node = start_node(&set).await;
+    let operator = Operator::of(node.address());
+    let register = format!("echo '\"int\"' | vltava schemas register s - --type avro --registry http://{listener}");
+    eventually("the topic cannot be created", async || {
+        String::from_utf8_lossy(&operator.try_run(&register).stderr).contains("cannot create")
+    })
+    .await;
+    assert_eq!(operator.wait_for(NAME).await["subject"]["key"], "write");
+
+    operator.run("vltava topics create _schemas --partitions 1");
+    assert!(!operator.try_run(&register).status.success());
+    let reads = || operator.conditions(NAME).unwrap_or_default().into_iter().find(|it| it["subject"]["key"] == "read");
+    let mut condition = None;
+    eventually("the policy is reported", async || {
+        tokio::time::sleep(super::LOOK_INTERVAL).await;
+        condition = reads();
+        condition.is_some()
+    })
+    .await;
+    assert!(operator.run_command(&condition.unwrap()).contains("cleanup.policy=delete"));
+    operator.run("vltava configs alter --topic _schemas --set cleanup.policy=compact");
+    eventually("the registry works", async || operator.try_run(&register).status.success()).await;
+    operator.wait_until_cleared(NAME).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_names_a_configured_service_that_cannot_start() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = taken.local_addr().unwrap().to_string();
+    let mut node = start_node(&[("vltava.registry.listener", &listener)]).await;
+    let operator = Operator::of(node.address());
+    let condition = operator.wait_for("service-stopped").await;
+    assert!(condition["cause"].as_str().unwrap().contains(&listener), "{condition}");
+    drop(taken);
+    node.stop();
+    operator.run_command(&condition);
+    node.start().await;
+    let list = format!("vltava schemas list --registry http://{listener}");
+    eventually("the registry runs", async || operator.try_run(&list).status.success()).await;
+    operator.wait_until_cleared("service-stopped").await;
+}

@@ -1,0 +1,47 @@
+//! What a running plug-in reports beyond warnings: retries, and copies that differ. The worker raises conditions for them.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// Gets the cause of each failure in one series of retries. It is dropped when the series ends.
+pub type RetryListener = Box<dyn FnMut(&str) + Send + Sync>;
+
+/// The worker's side of [`Warnings`](crate::Warnings). Plug-ins do not implement it.
+pub trait Observer: Send + Sync {
+    /// A series of failures of an operation begins.
+    fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener;
+
+    /// See [`Warnings::copy_differs`](crate::Warnings::copy_differs).
+    fn copy_differs(&self, key: &str, table: Option<&str>, message: &str);
+
+    /// See [`Warnings::copied_again`](crate::Warnings::copied_again).
+    fn copied_again(&self, table: &str, requested_ms: i64);
+}
+
+/// An operation that a task retries by itself. The worker raises a condition when it keeps failing, and clears it at a
+/// success or when this value is dropped.
+pub struct Retrying {
+    pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) operation: &'static str,
+    pub(crate) is_background: bool,
+    pub(crate) listener: Option<RetryListener>,
+}
+
+impl Retrying {
+    /// Reports a failed attempt. Only callers that may read the task's status see the whole cause.
+    pub fn failed(&mut self, cause: impl Display) {
+        let Some(observer) = &self.observer else { return };
+        let begin = || observer.clone().retrying(self.operation, self.is_background);
+        self.listener.get_or_insert_with(begin)(&cause.to_string());
+    }
+
+    /// Reports a successful attempt.
+    pub fn succeeded(&mut self) {
+        self.listener = None;
+    }
+
+    /// Whether a failure has been reported to the worker since the last success.
+    pub fn is_failing(&self) -> bool {
+        self.listener.is_some()
+    }
+}

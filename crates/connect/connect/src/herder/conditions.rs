@@ -1,0 +1,71 @@
+//! Puts conditions into statuses, so that every worker can show them, and raises the stored differences.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use conditions::table::services::{COPY_DIFFERS, COPY_UNVERIFIED};
+use conditions::{Active, Condition};
+use serde_json::{Value, json};
+
+use super::Herder;
+use crate::job::Job;
+use crate::offsets::differences::{Difference, Differences};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Herder {
+    pub(crate) fn differences(&self, connector: &str) -> Differences {
+        Differences::of(&self.environment.offsets, connector)
+    }
+
+    /// The worker that runs a connector raises its differences, also while it is stopped.
+    pub(crate) async fn keep_conditions_published(&self) -> Infallible {
+        let conditions = &self.environment.conditions;
+        let raiser = conditions.raiser();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let connectors = self.jobs.owned().into_iter().filter(|job| job.task.is_none());
+            raiser.set(connectors.flat_map(|job| self.difference_conditions(&job.connector)));
+            let mut by_job: BTreeMap<Job, Vec<Value>> = BTreeMap::new();
+            for active in conditions.list().conditions.iter().filter(|active| !is_difference(active)) {
+                if let Some(connector) = active.subject.connector.clone() {
+                    let job = Job { connector, task: active.subject.task.map(|task| task as u32) };
+                    by_job.entry(job).or_default().push(json!(active));
+                }
+            }
+            self.statuses.set_conditions(by_job);
+        }
+    }
+
+    /// What a connector's status shows beyond its stored conditions: its differences, and this worker's own conditions.
+    pub(crate) fn further_conditions(&self, connector: &str, of_worker: &[Active]) -> Vec<Active> {
+        let reporter = self.environment.conditions.reporter();
+        let differences = self.difference_conditions(connector).into_iter();
+        let differences = differences.map(|it| it.describe(&reporter, None, it.since_ms.unwrap_or_default()));
+        of_worker.iter().cloned().chain(differences).collect()
+    }
+
+    /// The conditions that concern all connectors.
+    pub(crate) fn worker_conditions(&self) -> Vec<Active> {
+        let mut all = self.environment.conditions.list().conditions;
+        all.retain(|active| active.subject.connector.is_none());
+        all
+    }
+
+    fn difference_conditions(&self, connector: &str) -> Vec<Condition> {
+        let condition = |(key, it): (String, Difference)| {
+            let cause = format!("{key}: {}", it.message);
+            let condition = match it.table {
+                Some(table) => COPY_DIFFERS.because(cause).with("table", table),
+                None => COPY_UNVERIFIED.because(cause),
+            };
+            condition.connector(connector).key(key).with("url", &self.url).since(it.since_ms)
+        };
+        self.differences(connector).all().into_iter().map(condition).collect()
+    }
+}
+
+fn is_difference(active: &Active) -> bool {
+    active.name == COPY_DIFFERS.name || active.name == COPY_UNVERIFIED.name
+}

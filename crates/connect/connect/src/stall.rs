@@ -1,0 +1,113 @@
+//! Notices operations that make no progress: one that does not return, and one that keeps failing.
+//!
+//! Neither raises anything while the operation works, so the record path takes no lock for them.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use conditions::{Condition, Conditions, Raiser};
+use runtime::Clock;
+use tokio::time::{Instant, timeout};
+
+/// A request to Kafka that takes longer is stalled. A change of the leader takes less.
+pub(crate) const KAFKA_PATIENCE: Duration = Duration::from_secs(7);
+/// An operation is stalled when it fails this long after its first failure.
+const RETRY_PATIENCE: Duration = Duration::from_secs(4);
+
+/// Awaits `work`, and holds a condition from the end of `patience` until it returns.
+pub(crate) async fn watch<T>(
+    conditions: &Conditions,
+    patience: Duration,
+    condition: impl FnOnce() -> Condition,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = pin!(work);
+    if let Ok(outcome) = timeout(patience, &mut work).await {
+        return outcome;
+    }
+    let raiser = conditions.raiser();
+    raiser.raise_now(condition().since(ms_before_now(patience)));
+    work.await
+}
+
+/// The failures of one operation since its last success. Dropping it clears the condition.
+///
+/// Only a further failure raises the condition, not a timer, because an idle task may have no success to report.
+#[derive(Default)]
+pub(crate) struct Stall(Option<Series>);
+
+struct Series {
+    first: Instant,
+    first_ms: i64,
+    raiser: Raiser,
+}
+
+impl Stall {
+    /// Counts a failure. Returns whether the condition is raised.
+    pub fn failed(&mut self, conditions: &Conditions, condition: impl FnOnce() -> Condition) -> bool {
+        let begin =
+            || Series { first: Instant::now(), first_ms: Clock::system().now_ms(), raiser: conditions.raiser() };
+        let series = self.0.get_or_insert_with(begin);
+        let is_stalled = series.first.elapsed() >= RETRY_PATIENCE;
+        if is_stalled {
+            series.raiser.raise_now(condition().since(series.first_ms));
+        }
+        is_stalled
+    }
+
+    pub fn succeeded(&mut self) {
+        self.0 = None;
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+fn ms_before_now(time: Duration) -> i64 {
+    Clock::system().now_ms() - time.as_millis() as i64
+}
+
+/// The conditions of a worker.
+pub(crate) fn new_conditions(url: &str) -> Conditions {
+    let conditions = Conditions::new(&format!("Connect worker {url}"), Clock::system(), runtime::Random::system());
+    conditions.set_value("url", url);
+    conditions
+}
+
+#[cfg(test)]
+mod tests {
+    use conditions::table::services::TASK_STALLED;
+
+    use super::*;
+
+    fn stalled() -> Condition {
+        TASK_STALLED.because("a cause").connector("c").task(0)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_later_failure_raises_the_condition() {
+        let conditions = new_conditions("http://worker");
+        let mut stall = Stall::default();
+        assert!(!stall.failed(&conditions, stalled));
+        tokio::time::advance(RETRY_PATIENCE).await;
+        assert_eq!(conditions.count(), 0);
+        assert!(stall.failed(&conditions, stalled));
+        assert_eq!(conditions.list().conditions.len(), 1);
+        stall.succeeded();
+        assert_eq!(conditions.count(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_call_holds_the_condition_until_it_returns() {
+        let conditions = new_conditions("http://worker");
+        for (time, expected) in [(KAFKA_PATIENCE / 2, 0), (KAFKA_PATIENCE * 2, 1)] {
+            let work = async {
+                tokio::time::sleep(time).await;
+                conditions.list().conditions.len()
+            };
+            assert_eq!(watch(&conditions, KAFKA_PATIENCE, stalled, work).await, expected);
+            assert_eq!(conditions.count(), 0);
+        }
+    }
+}

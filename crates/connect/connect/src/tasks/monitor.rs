@@ -1,0 +1,98 @@
+//! The conditions of one task, and the differences that it has reported and not stored yet.
+
+use std::time::Duration;
+
+use conditions::table::services::TASK_STALLED;
+use conditions::{Condition, Conditions, Kind};
+use connect_api::Result;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{TaskEnvironment, TaskSpec};
+use crate::offsets::differences::{Differences, Updates};
+use crate::stall::{self, Stall};
+
+/// A plug-in's call that takes longer is stalled. An upload or a bulk request may take many seconds.
+pub(super) const PLUGIN_PATIENCE: Duration = Duration::from_secs(30);
+/// The shortest time between two writes of differences that no commit waits for.
+const STORE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Monitor {
+    pub conditions: Conditions,
+    pub connector: String,
+    pub task: u32,
+    /// Where the record is that has failed the task. It has none of the record's content.
+    pub bad_record: Mutex<Option<String>>,
+    differences: Differences,
+    updates: Mutex<Updates>,
+    updated: Notify,
+    /// Held while the updates are written, so that a commit waits for a write in progress.
+    storing: tokio::sync::Mutex<()>,
+}
+
+impl Monitor {
+    pub fn new(environment: &TaskEnvironment, spec: &TaskSpec) -> Monitor {
+        Monitor {
+            conditions: environment.conditions.clone(),
+            connector: spec.connector.clone(),
+            task: spec.task,
+            bad_record: Mutex::default(),
+            differences: Differences::of(&environment.offsets, &spec.connector),
+            updates: Mutex::default(),
+            updated: Notify::new(),
+            storing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// A condition about this task.
+    pub fn condition(&self, kind: &'static Kind, cause: &str) -> Condition {
+        kind.because(cause).connector(&self.connector).task(self.task as i32)
+    }
+
+    /// Awaits `work`. The task is stalled for this `cause` while that takes longer than `patience`.
+    pub fn watch<T>(
+        &self,
+        patience: Duration,
+        cause: &'static str,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = T> {
+        stall::watch(&self.conditions, patience, move || self.condition(&TASK_STALLED, cause), work)
+    }
+
+    /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.
+    pub fn failed(&self, stall: &mut Stall, what: &str, error: &str) -> bool {
+        stall.failed(&self.conditions, || self.condition(&TASK_STALLED, &crate::cause::summary(what, error)))
+    }
+
+    pub fn update_differences(&self, change: impl FnOnce(&mut Updates)) {
+        change(&mut self.updates.lock());
+        self.updated.notify_one();
+    }
+
+    /// Stores the reported differences. This must precede each commit of offsets, after which no restart finds them again.
+    pub async fn store_differences(&self) -> Result<()> {
+        let _storing = self.storing.lock().await;
+        let updates = self.updates.lock().clone();
+        if updates == Updates::default() {
+            return Ok(());
+        }
+        let stored = Box::pin(self.differences.update(updates.clone())).await;
+        stored.map_err(|error| error.context("cannot store that the copy differs"))?;
+        let mut left = self.updates.lock();
+        left.added.retain(|key, it| updates.added.get(key) != Some(it));
+        left.copied.retain(|table, it| updates.copied.get(table) != Some(it));
+        Ok(())
+    }
+
+    /// Stores differences as they come, and never returns.
+    pub async fn keep_storing_differences(&self) {
+        loop {
+            self.updated.notified().await;
+            // The next commit reports an error that lasts.
+            if self.store_differences().await.is_err() {
+                self.updated.notify_one();
+            }
+            tokio::time::sleep(STORE_INTERVAL).await;
+        }
+    }
+}

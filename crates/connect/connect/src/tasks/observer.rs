@@ -1,0 +1,78 @@
+//! Takes what a plug-in reports about its own retries and about copies that differ.
+
+use std::sync::Arc;
+
+use conditions::table::services::TASK_DEGRADED;
+use connect_api::{Observer, RetryListener};
+use runtime::Clock;
+
+use super::MAX_WARNING_BYTES;
+use super::control::Control;
+use crate::cause;
+use crate::offsets::differences::{self, Difference};
+use crate::stall::Stall;
+
+/// One series of failures of a plug-in's operation.
+struct Series {
+    control: Arc<Control>,
+    operation: &'static str,
+    stall: Stall,
+    has_detail: bool,
+}
+
+impl Series {
+    fn failed(&mut self, error: &str) {
+        let monitor = &self.control.monitor;
+        if !monitor.failed(&mut self.stall, &format!("it cannot {}", self.operation), error) {
+            return;
+        }
+        if !self.has_detail {
+            let error = self.control.owner.scrub(error);
+            tracing::warn!(
+                connector = monitor.connector,
+                task = monitor.task,
+                error,
+                "cannot {}; retrying",
+                self.operation
+            );
+        }
+        self.has_detail = true;
+        self.control.set_detail("retrying", error.into());
+    }
+
+    fn failed_in_background(&mut self, error: &str) {
+        let monitor = &self.control.monitor;
+        let cause = || cause::summary("its attempts keep failing", error);
+        self.stall.failed(&monitor.conditions, || monitor.condition(&TASK_DEGRADED, &cause()).key(self.operation));
+    }
+}
+
+impl Drop for Series {
+    fn drop(&mut self) {
+        if self.has_detail {
+            self.control.set_detail("retrying", serde_json::Value::Null);
+        }
+    }
+}
+
+impl Observer for Control {
+    fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener {
+        let mut series = Series { control: self, operation, stall: Stall::default(), has_detail: false };
+        Box::new(move |error| if is_background { series.failed_in_background(error) } else { series.failed(error) })
+    }
+
+    fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
+        let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
+        let (key, message) = (shorten(key), shorten(&self.owner.scrub(message)));
+        let (connector, task, now_ms) = (&self.monitor.connector, self.monitor.task, Clock::system().now_ms());
+        self.difference_log.say(Clock::system().monotonic(), |left_out| {
+            tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
+        });
+        let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };
+        self.monitor.update_differences(|updates| differences::add(&mut updates.added, key, new));
+    }
+
+    fn copied_again(&self, table: &str, requested_ms: i64) {
+        self.monitor.update_differences(|updates| _ = updates.copied.insert(table.to_owned(), requested_ms));
+    }
+}
