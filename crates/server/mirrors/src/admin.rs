@@ -18,7 +18,7 @@ use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
 use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
 use super::watch::DISMISSED_LAG;
-use super::{Mirrors, Result, acls, cleanup, invalid, source_groups, topics, uncopied};
+use super::{Mirrors, Result, acls, cleanup, holes, invalid, source_groups, topics, uncopied};
 
 const MAX_MIRRORS: usize = 100;
 /// Attempts of a request that meets other changes of the mirror.
@@ -103,6 +103,7 @@ impl Mirrors {
         let status = self.status(view).await;
         let mut updates = Vec::new();
         for topic in view.topics.values().filter(|it| selection.includes(&it.image.name)) {
+            updates.extend((topic.stored.number(holes::UNDISMISSED) > 0).then(|| topic.update(holes::dismissal())));
             if topic.stored.state() == TopicState::Stopped {
                 let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
                 updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
@@ -169,6 +170,7 @@ impl Mirrors {
         response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
         let groups = source_groups::read(&mut source, &ends, false).await;
+        let group_count = groups.count();
         response.notes.extend(groups.notes);
         response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
         response.notes.extend(settings::comment_warnings(&stored));
@@ -188,7 +190,7 @@ impl Mirrors {
             name: view.name.clone(),
             state: state.into(),
             source_cluster_id: source.cluster_id.clone(),
-            group_count: groups.groups.len() as i32,
+            group_count: group_count as i32,
             topics: plan
                 .updates
                 .iter()

@@ -19,7 +19,7 @@ use wire::{Records, fetch_response, metadata_response};
 use super::gaps::{self, Gaps};
 use super::settings::MirrorSettings;
 use super::writes::{self, SourceBatches};
-use super::{Key, SharedProgress, source, tombstones, watch};
+use super::{Key, SharedProgress, holes, source, tombstones, watch};
 
 /// An idle partition is confirmed about once a second. Within this time it has no lag.
 const FRESH_MS: i64 = 3_000;
@@ -249,6 +249,8 @@ pub(super) struct Cursor {
     confirmed: Option<(Offset, Offset)>,
     /// The next batches have a gap, and wait for [`super::gaps::mark`].
     pub(super) needs_mark: bool,
+    /// What the last append has skipped.
+    pub(super) skipped: Option<holes::Count>,
 }
 
 /// What the cursors use of their fetcher.
@@ -261,7 +263,15 @@ pub(super) struct Round<'a> {
 
 impl Cursor {
     pub(super) fn new(assigned: Assigned) -> Cursor {
-        Cursor { assigned, end: 0, unverified: None, starts_at: None, confirmed: None, needs_mark: false }
+        Cursor {
+            assigned,
+            end: 0,
+            unverified: None,
+            starts_at: None,
+            confirmed: None,
+            needs_mark: false,
+            skipped: None,
+        }
     }
 
     /// Continues at the log end, and compares the last batch first.
@@ -304,8 +314,6 @@ impl Cursor {
         self.confirmed = None;
         if self.end > end {
             Err(self.diverged(format!("the source ends at {end}")))
-        } else if self.end < start && (!self.is_new() || self.assigned.progress.lock().has_started) {
-            Err(fail(format!("the source deleted offsets {} to {} before they were copied", self.end, start - 1)))
         } else if self.end <= start && self.starts_at != Some(start) {
             (self.starts_at, self.unverified) = (Some(start), None);
             Ok(())
@@ -334,22 +342,47 @@ impl Cursor {
             Some(Records::Bytes(records)) => records.clone(),
             _ => Bytes::new(),
         };
-        let (batches, count) = self.select(round, records)?;
+        let (mut batches, count) = self.select(round, records)?;
         if fetched.high_watermark < self.end {
             let (own, source) = (self.end, fetched.high_watermark);
             return Err(Stop::Retry(
                 format!("the source ends at offset {source} and the copy at {own}; if that persists, {REMEDY}").into(),
             ));
         }
-        if !batches.records.is_empty() || batches.restart_at.is_some() {
+        let size = batches.records.len();
+        if let Some(start) = batches.restart_at {
+            // Only its first batch shows where the source's records begin.
+            if size == 0 && fetched.high_watermark > start && !self.is_new() {
+                return Ok(0);
+            }
+            self.skip_to(round, &mut batches, start)?;
+        } else if size > 0 {
             self.append(round, &batches)?;
+        }
+        if size > 0 {
             let counts = self.assigned.topic.counts();
             counts.messages_in.add(count);
-            counts.bytes_in.add(batches.records.len() as u64);
+            counts.bytes_in.add(size as u64);
         }
         self.confirmed = self.unverified.is_none().then_some((fetched.log_start_offset, fetched.high_watermark));
         self.confirm(round);
-        Ok(batches.records.len())
+        Ok(size)
+    }
+
+    /// Appends batches that begin at another offset than the log end, because the source's log starts there.
+    fn skip_to(&mut self, round: &Round<'_>, batches: &mut SourceBatches, start: Offset) -> Result<(), Stop> {
+        let (is_new, count) = (self.is_new(), start - self.end);
+        let starts_at = self.starts_at.filter(|_| batches.records.is_empty());
+        if !is_new {
+            holes::bridge(&self.assigned, round.settings, batches, start)?;
+        }
+        self.append(round, batches)?;
+        self.starts_at = starts_at;
+        let has_started = self.assigned.progress.lock().has_started;
+        if count > 0 && (has_started || !is_new) {
+            self.skipped = Some(holes::Count::of(count, &self.assigned.key.0, has_started, round.settings));
+        }
+        Ok(())
     }
 
     /// The batches that continue the copy, and the number of their records.
@@ -378,7 +411,7 @@ impl Cursor {
             }
             if header.base_offset() < next {
                 // DeleteRecords can leave the source's log start offset inside a batch.
-                if !is_new || !bytes.is_empty() || header.base_offset() < 0 {
+                if !bytes.is_empty() || header.base_offset() < if is_new { 0 } else { self.end } {
                     return Err(self.diverged(format!("a batch starts at {}", header.base_offset())));
                 }
                 start = header.base_offset();
@@ -396,7 +429,8 @@ impl Cursor {
             bytes.end += size;
             count += header.count().max(0) as u64;
         }
-        self.note_first_copy(round, is_new);
+        // No missed tombstone matters if all earlier records are deleted.
+        self.note_first_copy(round, is_new || (start > self.end && round.settings.follows_log_start));
         let mut progress = self.assigned.progress.lock();
         let is_late = self.assigned.tombstone_ms.is_some_and(|kept| round.sent_ms - progress.complete_ms > kept);
         if has_gap && !is_new && !round.settings.allows_compaction_gaps {

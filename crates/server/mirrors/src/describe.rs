@@ -3,11 +3,11 @@
 use metadata::image::mirror::{TopicState, key};
 use types::{NO_OFFSET, Offset, Str};
 use wire::mirror_response::{Mirror, Partition, Setting, Topic};
-use wire::tags::MIRROR_CONDITIONS_TAG;
+use wire::tags::{MIRROR_CONDITIONS_TAG, MIRROR_SKIPPED_TAG};
 
 use super::gather::Gathered;
 use super::view::{LocalTopic, PAUSED, View};
-use super::{Key, cleanup, settings};
+use super::{Key, cleanup, holes, settings};
 
 pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     let shown = settings::without_state(&view.stored).into_iter();
@@ -86,7 +86,12 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         }
         state => (state.name(), Some(stored.text(key::ERROR).into())),
     };
+    let mut unknown_tags = wire::UnknownTags::default();
+    if let count @ 1.. = stored.number(holes::SKIPPED) {
+        unknown_tags.push(MIRROR_SKIPPED_TAG, count.to_string().into());
+    }
     Topic {
+        unknown_tags,
         name: topic.image.name.clone(),
         state: Str::from_static(state),
         error: error.unwrap_or_default(),

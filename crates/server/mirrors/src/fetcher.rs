@@ -253,6 +253,9 @@ impl Fetcher {
                 if std::mem::take(&mut self.cursors[index].needs_mark) {
                     self.unmarked.push(self.cursors[index].assigned.clone());
                 }
+                if let Some(count) = self.cursors[index].skipped.take() {
+                    self.running.skipped.add((name.clone(), self.cursors[index].assigned.topic.id()), count);
+                }
                 self.note_result(index, result.map(|appended| bytes += appended as u64));
             }
         }

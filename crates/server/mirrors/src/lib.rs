@@ -1,7 +1,7 @@
 //! Mirrors: read-only copies of another cluster's topics, with the same offsets.
 //!
 //! ```text
-//!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ writes
+//!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ holes, writes
 //!                    gaps ─▶ compare ─▶ committed
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
 //!  any broker:       admin ─▶ describe, promote, failback        watch ─▶ conditions
@@ -27,6 +27,7 @@ mod fetcher;
 mod gaps;
 mod gather;
 mod group_state;
+mod holes;
 mod lineage;
 mod local;
 mod local_groups;
@@ -133,6 +134,7 @@ struct Running {
     local_problems: Mutex<BTreeMap<&'static str, Problem>>,
     /// The lock orders the calls of [`Mirrors::review`].
     raiser: Mutex<Option<Raiser>>,
+    skipped: holes::Unstored,
     pace: Pace,
     bytes: AtomicU64,
 }
@@ -183,6 +185,7 @@ impl Mirrors {
         running.local_problems.lock().clear();
         let stop = CancellationToken::new();
         self.spawn(&stop, Box::pin(watch::run(self.clone(), running.clone())));
+        self.spawn(&stop, Box::pin(holes::run(self.clone(), running.clone())));
         // A failover needs neither the source nor valid settings.
         self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));
         self.spawn(&stop, Box::pin(not_carried::watch(self.clone(), name.clone())));

@@ -15,7 +15,7 @@ use super::describe::describe_topic;
 use super::gather::Gathered;
 use super::patterns::literal;
 use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
-use super::{Mirrors, Running, cleanup, gaps, uncopied};
+use super::{Mirrors, Running, cleanup, gaps, holes, uncopied};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A longer lag is a warning.
@@ -159,6 +159,13 @@ impl Found<'_> {
         for LocalTopic { image, stored } in view.topics_in(TopicState::Failed) {
             let failed = of_topic(&MIRROR_FAILED, view, &image.name, stored.text(key::ERROR));
             lasting.push(since(failed, stored.text(FAILED_MS)));
+        }
+        for LocalTopic { image, stored } in view.topics.values() {
+            if let count @ 1.. = stored.number(holes::UNDISMISSED) {
+                let cause = format!("the source deleted {count} offsets before they were copied");
+                let skipped = of_topic(&MIRROR_RECORDS_SKIPPED, view, &image.name, &cause);
+                lasting.push(since(skipped, stored.text(holes::UNDISMISSED_MS)));
+            }
         }
         lasting.extend(suspensions(view));
         for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {

@@ -66,4 +66,11 @@ kinds! {
         .problem("the source of mirror {mirror} has records of {topic} that are not here")
         .remedy("stop the source's producers, recover the records, and run `vltava mirrors dismiss {mirror} --topics \
              {pattern}`");
+
+    /// The source has [deleted records](mirrors.md#deleted-records) before they were copied. The copy continues after
+    /// them.
+    MIRROR_RECORDS_SKIPPED = Kind::warning("mirror-records-skipped")
+        .problem("mirror {mirror} has skipped records of {topic}")
+        .remedy("check whether a consumer in this cluster needed them, then run `vltava mirrors dismiss {mirror} \
+             --topics {pattern}`");
 }

@@ -134,3 +134,17 @@ async fn lagging_mirror_catches_up_without_its_rate_limit() {
     pair.remedy("mirror-lag").await;
     pair.until_copied("old", &format!("{:0999}\n{:0999}\n{:0999}\n", 1, 2, 3)).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn skipped_records_are_reported_until_they_are_dismissed() {
+    let pair = Pair::start().await;
+    pair.create("--config log.start.follow=false");
+    pair.until_copied("a.b", "1\n").await;
+    pair.target.run("vltava mirrors pause dr");
+    pair.source
+        .run("echo 2 | vltava produce a.b && vltava topics delete-records a.b:0=2 && echo 3 | vltava produce a.b");
+    pair.target.run("vltava mirrors resume dr");
+    pair.remedy("mirror-records-skipped").await;
+    assert!(pair.target.run("vltava mirrors describe dr").contains("skipped 1 record of a.b"));
+    pair.until_copied("a.b", "1\n3\n").await;
+}

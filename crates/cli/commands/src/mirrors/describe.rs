@@ -30,6 +30,20 @@ pub(super) fn known(number: i64) -> Option<i64> {
     Some(number).filter(|it| *it >= 0)
 }
 
+/// The offsets that the source deleted before they were copied.
+fn skipped(topic: &Topic) -> i64 {
+    let text = wire::activity_tags::text(&topic.unknown_tags, wire::tags::MIRROR_SKIPPED_TAG);
+    text.and_then(|it| it.parse().ok()).unwrap_or(0)
+}
+
+pub(super) fn report_skipped(mirror: &Mirror, report: &mut Report) {
+    let topics: Vec<_> = mirror.topics.iter().filter(|it| skipped(it) > 0).map(|it| &it.name).collect();
+    if !topics.is_empty() {
+        let count = counted(mirror.topics.iter().map(skipped).fold(0, i64::saturating_add), "record");
+        report.line(format!("skipped {count} of {} that the source had deleted", some_of(&topics)));
+    }
+}
+
 pub(super) fn seconds(ms: i64) -> String {
     dash(known(ms).map(|ms| format!("{:.1}", ms as f64 / 1_000.0)))
 }
@@ -77,6 +91,7 @@ impl Describe {
                 let (groups, age) = (counted(mirror.group_count, "group"), seconds(mirror.sync_age_ms));
                 report.line(format!("the offsets of {groups} were copied {age} s ago"));
             }
+            report_skipped(mirror, &mut report);
             let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for topic in mirror.topics.iter().filter(|it| !it.error.is_empty() && !is_raised(&it.error)) {
                 by_error.entry(&topic.error).or_default().push(&topic.name);
@@ -143,6 +158,7 @@ fn topic_document(topic: &Topic) -> Value {
         "error": Some(topic.error.as_str()).filter(|it| !it.is_empty()),
         "lag": known(topic.lag_records),
         "lag_ms": known(topic.lag_ms),
+        "skipped_records": skipped(topic),
         "truncated_records": topic.truncated_records,
         "partitions": partitions.collect::<Vec<_>>(),
     })

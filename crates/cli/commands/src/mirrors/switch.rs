@@ -16,7 +16,7 @@ use wire::mirror_response::{Mirror, Topic};
 use wire::{MirrorRequest, MirrorResponse};
 
 use super::Named;
-use super::describe::{seconds, topics, total_lag};
+use super::describe::{report_skipped, seconds, topics, total_lag};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -88,6 +88,7 @@ impl Switch {
         let mut report = self.mirror.report(&response);
         let Some(mirror) = response.mirrors.first() else { return Ok(report) };
         report.table(&topics(mirror), "no topics");
+        report_skipped(mirror, &mut report);
         if !response.blockers.is_empty() {
             return Ok(report);
         }
@@ -103,6 +104,9 @@ impl Switch {
             }
             _ => {}
         }
+        let lost = metadata::state::StateKind::losses(|kind| kind.mirror);
+        lost.iter().for_each(|line| report.line(format!("not carried: {line}")));
+        report.set("not_carried", lost);
         let outcome =
             if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
         report.line(format!("mirror {}: {} {outcome}", mirror.name, counted(mirror.topics.len(), "topic")));

@@ -254,13 +254,16 @@ fn key_that_is_overwritten_faster_than_it_is_copied_is_not_taken_for_deleted() {
     // The check has almost reached the last value of the key.
     let size = pair.source().leader(TOPIC, 0).log().size();
     assert!(pair.source().run_until(100_000, |it| it.bytes_out() > 2 * size - 3_000));
+    let mut compactions = 0;
     for round in 0..30 {
         let mut source = pair.source();
         (0..if round == 0 { 10 } else { 2 }).for_each(|_| source.put_large());
         source.put("hot", Some("value"), None);
         source.put_large();
-        assert!(source.machine(1).compact());
+        compactions += usize::from(source.machine(1).compact());
         source.run_for(600);
     }
+    // The broker's own cleaner can come first.
+    assert!(compactions >= 25, "{compactions}");
     assert_promotes(&pair);
 }

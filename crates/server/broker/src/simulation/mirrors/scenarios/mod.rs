@@ -2,6 +2,7 @@
 
 mod compaction;
 mod conditions;
+mod holes;
 mod losses;
 
 use metadata::ConfigResource;
@@ -252,32 +253,6 @@ fn copy_starts_at_the_log_start_offset_of_the_source_and_follows_it() {
         pair.target().until_copied(FORTH, 6);
         assert_eq!(pair.target().values(), ["f"]);
     }
-}
-
-#[test]
-fn hole_fails_the_topic() {
-    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
-    pair.run("pause");
-    pair.source().append_each(&["d", "e"]);
-    pair.source().delete_before(4);
-    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "paused" && it.lag_records == 2 && it.lag_ms > 1_000);
-    pair.run("resume");
-    pair.assert_fails("deleted offsets 3 to 3");
-}
-
-#[test]
-fn hole_in_a_partition_that_was_empty_fails_the_topic_also_after_a_restart() {
-    let pair = Pair::new(&single(), &single());
-    pair.source().create_topic(TOPIC, &[]);
-    pair.create(&[("sync.interval.ms", "500")]);
-    pair.target().until_copied(FORTH, 0);
-    pair.target().run_for(2_000);
-    pair.run("pause");
-    pair.target().kill(1);
-    pair.source().append_each(&["a", "b"]);
-    pair.source().delete_before(1);
-    pair.run("resume");
-    pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains("offsets 0 to 0"));
 }
 
 #[test]

@@ -1,0 +1,168 @@
+//! Offsets that the source has deleted before they were copied. The copy continues at the source's log start offset, and
+//! counts them.
+//!
+//! The hole stays in the log as a gap, like one that compaction leaves, so followers need no truncation. Markers inside
+//! it do the work of the batches that are missing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use batch::{BatchBuilder, EndTransactionMarker};
+use metadata::image::mirror::MirroredTopic;
+use parking_lot::Mutex;
+use replicas::partition::Mirrored;
+use storage::RESET_PRODUCER_ID;
+use tokio::sync::Notify;
+use types::{NO_EPOCH, Offset, Str, Uuid};
+use wire::mirror_update::Entry;
+
+use super::copy::{Assigned, Stop};
+use super::settings::MirrorSettings;
+use super::view::{entry, of_topics, removal};
+use super::writes::SourceBatches;
+use super::{Mirrors, Running};
+
+/// The keys of a topic's count, of the part that raises a condition, and of the time since when it does.
+pub(super) const SKIPPED: &str = "skipped";
+pub(super) const UNDISMISSED: &str = "skipped.undismissed";
+pub(super) const UNDISMISSED_MS: &str = "skipped.ms";
+/// Each change of the mirror interrupts the coordinator's round, so counts are stored at most this often.
+const STORE_INTERVAL: Duration = Duration::from_secs(2);
+/// The positions of two header fields that the CRC does not cover.
+const BASE_OFFSET: std::ops::Range<usize> = 0..8;
+const LEADER_EPOCH: std::ops::Range<usize> = 12..16;
+
+/// Skipped offsets.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Count {
+    pub(super) all: i64,
+    /// Those that a reader in this cluster may miss.
+    pub(super) unexpected: i64,
+}
+
+impl Count {
+    /// A first copy races with retention, and Streams deletes what it has processed. Both are routine.
+    pub(super) fn of(all: i64, topic: &str, has_started: bool, settings: &MirrorSettings) -> Count {
+        let is_routine = (settings.follows_log_start && !has_started) || topic.ends_with("-repartition");
+        Count { all, unexpected: if is_routine { 0 } else { all } }
+    }
+}
+
+/// The counts of this broker that are not stored yet, by topic name and id.
+#[derive(Default)]
+pub(super) struct Unstored {
+    counts: Mutex<BTreeMap<(Str, Uuid), Count>>,
+    added: Notify,
+}
+
+impl Unstored {
+    pub(super) fn add(&self, topic: (Str, Uuid), count: Count) {
+        let mut counts = self.counts.lock();
+        let sum = counts.entry(topic).or_default();
+        sum.all += count.all;
+        sum.unexpected += count.unexpected;
+        self.added.notify_one();
+    }
+}
+
+/// Makes `batches` continue a copy that ends before `start`, which is the offset of their first batch or the end of an
+/// empty source. Fails if the records before the hole are kept, and may be wrong without it.
+pub(super) fn bridge(
+    copy: &Assigned,
+    settings: &MirrorSettings,
+    batches: &mut SourceBatches,
+    start: Offset,
+) -> Result<(), Stop> {
+    let (log, end) = (copy.partition.log(), batches.from);
+    debug_assert!(end < start && start <= batches.to);
+    let mut open = log.active_producers().map_err(|error| Stop::Retry(error.to_string().into()))?;
+    open.retain(|it| it.transaction_start.is_some());
+    let fail = |cause: &str, remedy: &str| {
+        let hole = format!("the source deleted offsets {end} to {} before they were copied", start - 1);
+        Err(Stop::Fail(format!("{hole}, and {cause}: {remedy}").into()))
+    };
+    if settings.follows_log_start {
+        batches.log_start = start;
+    } else {
+        let remedy = "keep the copy with `vltava mirrors failover --topics`, or give up its old records with \
+                      log.start.follow=true and `vltava mirrors resume`";
+        if !open.is_empty() {
+            return fail("they may have ended a transaction of the copy", remedy);
+        }
+        if (copy.tombstone_ms.is_some() || log.options().compact) && !settings.allows_compaction_gaps {
+            return fail("they may have had tombstones for keys of the copy", remedy);
+        }
+    }
+    if open.len() as i64 > start - end {
+        // Without room for the markers, the log restarts. That would leave the segments of a tiered one behind.
+        let remedy = "keep the copy with `vltava mirrors failover --topics`, or delete the topic here to copy it again";
+        return if log.is_tiered() { fail("they may have ended a transaction of the copy", remedy) } else { Ok(()) };
+    }
+    // The records of these transactions are deleted. Later records of one that continues get its real outcome.
+    let aborts = open.iter().map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
+    let mut markers: Vec<_> = (end..).zip(aborts).collect();
+    if batches.records.is_empty() && end + (markers.len() as i64) < start {
+        // Only a batch moves the log end offset. Consumers skip this one.
+        markers.push((start - 1, (RESET_PRODUCER_ID, 0, 0)));
+    }
+    // A later time would mislead the search by timestamp.
+    let timestamp_ms = tasks::block_in_place(|| Mirrored::of(&copy.partition).last_header())
+        .map_or(0, |last| last.max_timestamp().max(0));
+    let mut bytes = Vec::new();
+    for (offset, (producer_id, epoch, coordinator_epoch)) in markers {
+        let marker = EndTransactionMarker { committed: false, coordinator_epoch };
+        let built = BatchBuilder::end_transaction(producer_id, epoch, timestamp_ms, marker).build();
+        let mut batch = built.map_err(|error| Stop::Retry(error.to_string().into()))?.to_vec();
+        batch[BASE_OFFSET].copy_from_slice(&offset.to_be_bytes());
+        batch[LEADER_EPOCH].copy_from_slice(&log.latest_epoch().unwrap_or(NO_EPOCH).to_be_bytes());
+        bytes.extend(batch);
+    }
+    if !bytes.is_empty() {
+        bytes.extend_from_slice(&batches.records);
+        batches.records = bytes.into();
+    }
+    batches.restart_at = None;
+    Ok(())
+}
+
+pub(super) fn dismissal() -> Vec<Entry> {
+    vec![removal(UNDISMISSED), removal(UNDISMISSED_MS)]
+}
+
+fn entries(stored: &MirroredTopic, count: Count, now_ms: i64) -> Vec<Entry> {
+    let sum = |key: &str, more: i64| entry(key, stored.number(key).max(0).saturating_add(more));
+    let mut entries = vec![sum(SKIPPED, count.all)];
+    if count.unexpected > 0 {
+        entries.push(sum(UNDISMISSED, count.unexpected));
+        entries.extend((stored.number(UNDISMISSED_MS) < 0).then(|| entry(UNDISMISSED_MS, now_ms)));
+    }
+    entries
+}
+
+/// Stores this broker's counts.
+pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
+    loop {
+        let counts = running.skipped.counts.lock().clone();
+        if counts.is_empty() {
+            running.skipped.added.notified().await;
+            continue;
+        }
+        let mut view = mirrors.view(&running.name);
+        let updates = counts.iter().filter_map(|((name, id), count)| {
+            let topic = view.topics.get(name).filter(|it| it.image.id == *id)?;
+            Some(topic.update(entries(&topic.stored, *count, mirrors.now_ms())))
+        });
+        let updates: Vec<_> = updates.collect();
+        // After an error the counts stay for the next attempt. Another condition names a controller that is down.
+        if updates.is_empty() || mirrors.update(&mut view, of_topics(updates)).await.is_ok() {
+            running.skipped.counts.lock().retain(|topic, left| {
+                let stored = counts.get(topic).copied().unwrap_or_default();
+                left.all -= stored.all;
+                left.unexpected -= stored.unexpected;
+                left.all > 0
+            });
+        }
+        tasks::sleep(STORE_INTERVAL).await;
+    }
+}
