@@ -15,14 +15,23 @@ use super::source::{self, Source};
 use super::view::{entry, removal};
 
 const TOPICS_AT_ONCE: usize = 200;
+/// The warnings that are kept of one plan.
+const MAX_WARNINGS: usize = 20;
 /// The source of a value that is set for the topic, and of a built-in default.
 const SET_FOR_TOPIC: i8 = 1;
 const DEFAULT: i8 = 5;
-/// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps.
-const ALWAYS: &[&str] = &["cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms"];
-/// Copied also from the source brokers' settings, because applications depend on them.
-const INHERITED: &[&str] =
-    &["max.message.bytes", "message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
+/// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps. Each has
+/// the value that keeps all, for a source whose value means nothing here.
+const ALWAYS: &[(&str, &str)] = &[
+    ("cleanup.policy", ""),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("delete.retention.ms", "9223372036854775807"),
+];
+/// Copied also from the source brokers' settings and from another vendor's defaults, because applications depend on them.
+const INHERITED: &[&str] = &["message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
+/// Copied wherever it comes from, because this cluster must accept every record that the source does.
+const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 /// The starts of the keys that depend on a cluster's brokers and storage.
 const NEVER: &[&str] = &[
     "min.insync.",
@@ -48,27 +57,78 @@ pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<
         let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
         for result in source.ask(&source.any.clone(), &request).await?.results {
             let checked = source::check(result.error_code, "DescribeConfigs on the topic");
-            found.insert(
-                result.resource_name.detached(),
-                checked.map(|()| result.configs.iter().filter_map(copied).collect()),
-            );
+            let name = result.resource_name.detached();
+            let mut warn = |warning: String| {
+                if source.config_warnings.len() < MAX_WARNINGS {
+                    source.config_warnings.entry(warning).or_insert_with(|| name.clone());
+                }
+            };
+            let configs = checked.map(|()| translate(&result.configs, &mut warn));
+            found.insert(name, configs);
         }
     }
     Ok(found)
 }
 
-fn copied(it: &describe_configs_response::Config) -> Option<(Str, Str)> {
-    let (name, value) = (it.name.as_str(), it.value.as_ref()?);
-    let is_set = it.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && it.config_source != DEFAULT);
-    // Other versions and vendors have keys and values that mean nothing here.
-    let is_valid = || {
-        config::validate(Scope::Topic, name, value)
-            .and_then(|()| config::check_supported(Scope::Topic, name, value))
-            .is_ok()
+/// The warnings since the last call, each with the first topic that has it.
+pub(super) fn take_warnings(source: &mut Source) -> Vec<Str> {
+    let warnings = std::mem::take(&mut source.config_warnings).into_iter();
+    warnings.map(|(warning, topic)| format!("{warning} (first in topic {topic})").into()).collect()
+}
+
+fn is_valid(name: &str, value: &str) -> bool {
+    config::validate(Scope::Topic, name, value)
+        .and_then(|()| config::check_supported(Scope::Topic, name, value))
+        .is_ok()
+}
+
+/// Other versions and vendors have keys and values that mean nothing here. The result is always valid.
+fn translate(described: &[describe_configs_response::Config], warn: &mut impl FnMut(String)) -> Configs {
+    let mut configs = Configs::default();
+    for it in described.iter().filter(|it| is_wanted(it)) {
+        let Some(value) = &it.value else { continue };
+        if is_valid(&it.name, value) {
+            configs.insert(it.name.detached(), value.detached());
+        } else {
+            warn(format!("the source's {} is not copied, because the key or its value is not supported", it.name));
+        }
+    }
+    for (name, keep_all) in ALWAYS {
+        let value = described.iter().find(|it| it.name == *name).and_then(|it| it.value.as_deref());
+        let own = match value {
+            Some(value) if is_valid(name, value) => value.to_owned(),
+            Some(value) if *name == "cleanup.policy" => {
+                let policies = ["compact", "delete"].into_iter();
+                policies.filter(|it| value.to_ascii_lowercase().contains(it)).collect::<Vec<_>>().join(",")
+            }
+            _ => (*keep_all).to_owned(),
+        };
+        match value {
+            Some(value) if value == own => {}
+            Some(value) => warn(format!("the source's {name}={value} becomes {name}={own} here")),
+            None => warn(format!("the source reports no {name}, so {name}={own} keeps all records here")),
+        }
+        configs.insert((*name).into(), own.into());
+    }
+    let lag = |name: &str| configs.get(name).and_then(|it| it.trim().parse::<i64>().ok());
+    if lag("max.compaction.lag.ms").is_some_and(|max| lag("min.compaction.lag.ms") > Some(max)) {
+        warn("the source's max.compaction.lag.ms is not copied, because it is below min.compaction.lag.ms".to_owned());
+        configs.remove("max.compaction.lag.ms");
+    }
+    configs
+}
+
+/// Whether a config is copied, apart from [`ALWAYS`].
+fn is_wanted(it: &describe_configs_response::Config) -> bool {
+    let name = it.name.as_str();
+    let is_kafkas_default = || {
+        let default = config::find(Scope::Topic, name).and_then(|key| key.default_text());
+        it.config_source == DEFAULT && it.value.as_deref() == default
     };
-    let is_copied =
-        ALWAYS.contains(&name) || (is_set && !NEVER.iter().any(|start| name.starts_with(start)) && is_valid());
-    is_copied.then(|| (it.name.detached(), value.detached()))
+    let is_set = it.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && !is_kafkas_default());
+    (is_set || name == MAX_MESSAGE_BYTES)
+        && ALWAYS.iter().all(|(always, _)| *always != name)
+        && !NEVER.iter().any(|start| name.starts_with(start))
 }
 
 pub(super) fn config(name: &str, value: Option<&Str>) -> Config {
@@ -96,5 +156,59 @@ pub(super) fn merge(
         if before.is_none_or(|(_, local)| local.get(name) == old) && !settings.excluded_configs.matches(name) {
             update.configs.push(config(name, new));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the configs, which a topic here must accept, and the warnings.
+    fn translated(source: i8, pairs: &[(&str, &str)]) -> (BTreeMap<String, String>, Vec<String>) {
+        let described = pairs.iter().map(|(name, value)| describe_configs_response::Config {
+            name: (*name).into(),
+            value: Some((*value).into()),
+            config_source: source,
+            ..Default::default()
+        });
+        let mut warnings = Vec::new();
+        let configs = translate(&described.collect::<Vec<_>>(), &mut |warning| warnings.push(warning));
+        let configs = configs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        config::validate_topic(&configs, |_| None).unwrap();
+        (configs, warnings)
+    }
+
+    #[test]
+    fn defaults_of_another_vendor_are_translated() {
+        let (configs, warnings) = translated(
+            DEFAULT,
+            &[
+                ("cleanup.policy", "none"),
+                ("delete.retention.ms", "-1"),
+                ("retention.ms", "604800000"),
+                ("retention.bytes", "-1"),
+                ("max.message.bytes", "8388608"),
+                ("message.timestamp.type", "LogAppendTime"),
+                ("min.compaction.lag.ms", "0"),
+                ("write.caching", "false"),
+            ],
+        );
+        let values: Vec<_> = configs.values().map(String::as_str).collect();
+        assert_eq!(values, ["", "9223372036854775807", "8388608", "LogAppendTime", "-1", "604800000"]);
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+    }
+
+    #[test]
+    fn no_value_makes_the_configs_invalid_or_is_dropped_in_silence() {
+        let keys = config::keys(Scope::Topic).map(|key| key.name).chain(["vendor.key"]);
+        for name in keys.filter(|name| !NEVER.iter().any(|start| name.starts_with(start))) {
+            for value in ["", "-1", "-2", "0", "1", "disabled", "Compact", "99999999999999999999"] {
+                let (configs, warnings) = translated(SET_FOR_TOPIC, &[(name, value), ("min.compaction.lag.ms", "0")]);
+                let is_named = warnings.iter().any(|it| it.contains(&format!("source's {name}")));
+                assert!(configs.contains_key(name) || is_named, "{name}={value}");
+            }
+        }
+        let lags = [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "1")];
+        assert_eq!(translated(SET_FOR_TOPIC, &lags).0["retention.ms"], "-1");
     }
 }

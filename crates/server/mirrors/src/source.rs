@@ -35,6 +35,8 @@ pub(super) struct Source {
     pub(super) any: Address,
     /// The patterns that matched none of its topics when they were last listed, with their keys.
     pub(super) unmatched: Vec<(&'static str, Str)>,
+    /// See [`super::configs::take_warnings`].
+    pub(super) config_warnings: BTreeMap<String, Str>,
 }
 
 pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
@@ -82,6 +84,7 @@ impl Source {
             turn: 0,
             any,
             unmatched: Vec::new(),
+            config_warnings: BTreeMap::new(),
         }
     }
 

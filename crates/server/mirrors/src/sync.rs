@@ -200,7 +200,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         let unmatched = source.settings.unmatched_groups(&found.listed);
         mirrors.store_unmatched(&mut view, "groups.include", &unmatched).await?;
     }
-    let count = found.groups.len();
+    let count = found.count();
     match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
         Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
         result => problems.extend(result.err().map(|error| Problem::new(About::Other, error))),
@@ -259,6 +259,9 @@ impl Mirrors {
         let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
         self.explain_conflicts(view, &mut plan).await;
         let has_updates = !plan.updates.is_empty();
+        if plan.updates.iter().any(|it| !it.configs.is_empty()) {
+            plan.notes.iter().for_each(|warning| tracing::warn!(mirror = %view.name, "{warning}"));
+        }
         if has_updates && self.update(view, of_topics(plan.updates.clone())).await.is_err() {
             // One topic that the controller rejects must not keep the others out.
             for topic in plan.updates {

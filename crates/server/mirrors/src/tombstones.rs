@@ -19,7 +19,12 @@ const CHANGED_MS: &str = "tombstones.changed.ms";
 const MIN_CHECKPOINT_MS: i64 = 10_000;
 
 fn parse<'a>(config: impl Fn(&str) -> &'a str) -> Option<i64> {
-    config("cleanup.policy").contains("compact").then(|| config("delete.retention.ms").parse().unwrap_or(i64::MAX))
+    config("cleanup.policy").contains("compact").then(|| millis(config("delete.retention.ms")).unwrap_or(i64::MAX))
+}
+
+/// Earlier versions stored another vendor's -1, which means for ever.
+fn millis(text: &str) -> Option<i64> {
+    text.parse().ok().map(|ms| if ms < 0 { i64::MAX } else { ms })
 }
 
 /// `None` for a topic that is not compacted.
@@ -30,13 +35,13 @@ pub(super) fn configured_ms(configs: &Configs) -> Option<i64> {
 fn last_ms(stored: &MirroredTopic) -> Option<i64> {
     match stored.text(LAST_MS) {
         "" => parse(|name| stored.copied_config(name)),
-        last => last.parse().ok(),
+        last => millis(last),
     }
 }
 
 /// The shortest retention of the tombstones that may not have been copied yet.
 pub(super) fn retention_ms(stored: &MirroredTopic) -> Option<i64> {
-    last_ms(stored).into_iter().chain(stored.text(EARLIER_MS).parse::<i64>().ok()).min()
+    last_ms(stored).into_iter().chain(millis(stored.text(EARLIER_MS))).min()
 }
 
 /// The entries that record a change at the source. The configs were read before `now_ms`.
@@ -72,5 +77,16 @@ impl Mirrors {
         }
         updates.retain(|update| !update.entries.is_empty());
         if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_retention_that_an_earlier_version_stored_means_for_ever() {
+        let stored = [("config.cleanup.policy", "compact"), ("config.delete.retention.ms", "-1"), (EARLIER_MS, "-1")];
+        assert_eq!(retention_ms(&MirroredTopic::from_iter(stored)), Some(i64::MAX));
     }
 }

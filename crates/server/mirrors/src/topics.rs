@@ -61,7 +61,9 @@ pub(super) async fn plan(
     let is_due =
         |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
     let names: Vec<Str> = topics.keys().filter(is_due).cloned().collect();
+    source.config_warnings.clear();
     let (mut described, mut plan) = (configs::read(source, &names).await?, Plan::default());
+    plan.notes = configs::take_warnings(source);
     for (name, topic) in topics {
         let configs = described.remove(name).transpose();
         if let Some(local) = view.topics.get(name) {
