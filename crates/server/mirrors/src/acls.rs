@@ -101,6 +101,10 @@ impl Topics {
             let list = if state.is_none() || is_switched { &mut topics.own } else { &mut topics.mirrored };
             list.push(name.clone());
         }
+        // One that was deleted here may be created again.
+        let left = view.stored.keys().filter_map(|key| key.strip_prefix(super::switched::PREFIX));
+        topics.switched.extend(left.map(Str::from));
+        topics.switched.sort();
         topics
     }
 }

@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::image::mirror::{TopicState, key};
+use metadata::ClusterImage;
+use metadata::image::mirror::{MirroredTopic, TopicState, key, settings_resource};
 use types::{Offset, Str};
 use wire::mirror_task::Group;
 
 use super::gather::task;
 use super::local::{DELETE, GROUPS};
+use super::patterns::Patterns;
 use super::source::Source;
 use super::source_groups::{self, SourceGroups};
 use super::sync::same_topics;
@@ -40,6 +42,23 @@ fn fingerprints(groups: &[Group]) -> BTreeMap<Str, BTreeSet<i64>> {
         }
     }
     by_topic
+}
+
+/// The mirror that would copy a group's offsets again if they were deleted here: in this topic, or in any.
+pub fn mirror_of_group(image: &ClusterImage, id: &str, topic: Option<&str>) -> Option<Str> {
+    let bits = group_bits(id);
+    let topics: Vec<MirroredTopic> = match topic {
+        Some(name) => image.mirrored_topic(name).into_iter().collect(),
+        None => image.mirrored_topics().map(|it| it.1).collect(),
+    };
+    let has_group = |it: &MirroredTopic| it.offsets(key::GROUPS).iter().any(|it| it & !PARTITION_BITS == bits);
+    let mirrors: BTreeSet<&str> = topics.iter().filter(|it| has_group(it)).map(MirroredTopic::mirror).collect();
+    // The fingerprints follow an exclusion only with the next round.
+    let is_excluded = |mirror: &str| {
+        let list = image.config(&settings_resource(mirror), "groups.exclude");
+        list.and_then(|it| Patterns::parse("groups.exclude", it).ok()).is_some_and(|it| it.matches(id))
+    };
+    mirrors.into_iter().find(|mirror| !is_excluded(mirror)).map(Str::from)
 }
 
 impl Mirrors {

@@ -41,6 +41,7 @@ mod share_groups;
 mod source;
 mod source_groups;
 mod switch;
+mod switched;
 mod sync;
 mod tombstones;
 mod topics;
@@ -71,6 +72,7 @@ use wire::MirrorUpdate;
 
 pub use cleanup::defer_retention;
 use copy::Progress;
+pub use deleted_groups::mirror_of_group;
 pub use local_groups::{GroupReader, LocalGroups};
 pub use offsets::epoch_to_commit;
 pub use rewind::rewind;

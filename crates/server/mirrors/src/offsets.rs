@@ -50,13 +50,15 @@ impl LocalGroup {
         is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
     }
 
-    /// A group that has moved here keeps its progress. Any other also follows a reset at the source.
+    /// A group that has moved here keeps its progress, and a reset. Any other also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
         let key = (copied.topic.clone(), copied.partition);
         let Some(own) = self.offsets.get(&key) else { return true };
         let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
-        copied.offset > own.offset || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
+        // Former members alone do not show that the offset is not a copy, which must follow the source's last commit.
+        let is_ahead = copied.offset > own.offset && !is_from_client(own, rewound_ms);
+        is_ahead || if differs { !has_moved } else { own.commit_timestamp < refresh_before_ms }
     }
 }
 
@@ -72,7 +74,7 @@ impl Mirrors {
         groups: Vec<Group>,
     ) -> Result<Gathered> {
         if !groups.is_empty() && view.image.topic(CONSUMER_OFFSETS).is_none() {
-            self.update(view, of_topics(vec![self.offsets_topic()])).await?;
+            self.update(view, of_topics(vec![internal_topic(&self.parts.offsets_topic)])).await?;
         }
         let count = view.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
         let (mut by_coordinator, mut reports) = (BTreeMap::<NodeId, Vec<Group>>::new(), Gathered::default());
@@ -91,17 +93,6 @@ impl Mirrors {
             }
         }
         Ok(reports)
-    }
-
-    fn offsets_topic(&self) -> mirror_update::Topic {
-        let topic = &self.parts.offsets_topic;
-        mirror_update::Topic {
-            name: topic.name.clone(),
-            partition_count: topic.num_partitions,
-            replication_factor: topic.replication_factor,
-            configs: topic.configs.iter().map(|it| super::configs::config(&it.name, it.value.as_ref())).collect(),
-            ..Default::default()
-        }
     }
 
     /// Makes every group coordinator move its offsets into these ranges.
@@ -230,7 +221,12 @@ impl Mirrors {
             self.begin_commit(id, &taken, stays_local, &mut pending);
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
-            if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) < Some(it.offset)) {
+            let behind = left.iter().find(|it| own(it) < Some(it.offset));
+            if let Some(Commit { topic, .. }) = behind.filter(|_| !local.has_members) {
+                let note =
+                    format!("group {id} was reset here, or has read less of {topic} here, and keeps its offsets");
+                report.notes.push(note.into());
+            } else if let Some(Commit { topic, .. }) = behind {
                 report.problems.push(
                     format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them")
                         .into(),
@@ -312,6 +308,16 @@ impl Mirrors {
             });
             pending.push((group_id.clone(), self.parts.groups.submit(group_id, self.offsets_partitions(), command)));
         }
+    }
+}
+
+pub(super) fn internal_topic(topic: &wire::create_topics_request::Topic) -> mirror_update::Topic {
+    mirror_update::Topic {
+        name: topic.name.clone(),
+        partition_count: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        configs: topic.configs.iter().map(|it| super::configs::config(&it.name, it.value.as_ref())).collect(),
+        ..Default::default()
     }
 }
 

@@ -101,6 +101,9 @@ impl Mirrors {
             }
             let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
             update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
+            if !stops_mirror {
+                update.settings.extend(selection.pending(&view).iter().map(super::switched::entry_for));
+            }
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
             self.update(&mut view, update).await?;
         }

@@ -156,8 +156,9 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         .iter()
         .filter_map(|it| store_progress(it, &status, mirrors.now_ms()))
         .collect();
-    if !updates.is_empty() {
-        mirrors.update(&mut view, of_topics(updates)).await?;
+    let settings = super::switched::missing_entries(&view);
+    if !updates.is_empty() || !settings.is_empty() {
+        mirrors.update(&mut view, wire::MirrorUpdate { settings, ..of_topics(updates) }).await?;
     }
     // Also for a paused or stopped mirror: the end offsets show its lag, or producers that were left behind.
     running.sync.lock().asked_at = Some(tasks::now());

@@ -14,7 +14,7 @@ use super::copy::{Stop, check_identity};
 use super::source::{self, Source, SourceTopics};
 use super::view::{LocalTopic, View, entry};
 use super::watch::Problem;
-use super::{Result, configs, invalid, tombstones, unavailable};
+use super::{Result, configs, invalid, switched, tombstones, unavailable};
 
 /// The local epochs are raised this far above the source's, when half of that distance is left.
 const EPOCH_MARGIN: LeaderEpoch = 1_000;
@@ -45,8 +45,10 @@ pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopic
     // A pattern has done its job if the source has deleted the topic since.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
     source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>());
-    topics
-        .retain(|name, it| view.topics.contains_key(name) || (!it.is_internal && source.settings.selects_topic(name)));
+    topics.retain(|name, it| {
+        view.topics.contains_key(name)
+            || (!it.is_internal && source.settings.selects_topic(name) && !switched::contains(view, name))
+    });
     Ok(topics)
 }
 

@@ -31,6 +31,11 @@ impl Delete {
                     report.line(format!("{id}: deleted"));
                     groups.push(json!({ "id": id, "deleted": true }));
                 }
+                Err(error) if error.code() == Some(types::ErrorCode::PolicyViolation) => {
+                    let message = "a mirror would copy it again: reset its offsets instead, or first run `vltava mirrors \
+                                   alter MIRROR --config groups.exclude+=GROUP`";
+                    report.refuse("group", id, message);
+                }
                 Err(error) => report.fail("group", id, &error),
             }
         }

@@ -20,9 +20,17 @@ pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> De
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 
+fn mirror_of(context: &Context, group_id: &str) -> Option<Str> {
+    mirrors::mirror_of_group(&context.node.cluster.image(), group_id, None)
+}
+
 async fn delete(context: &Context, group_id: Str) -> Deleted {
     let code = if !context.allows(Operation::Delete, Resource::group(&group_id)) {
         ErrorCode::GroupAuthorizationFailed
+    } else if let Some(mirror) = mirror_of(context, &group_id) {
+        let message = format!("Mirror '{mirror}' would copy the group again: reset it, or add it to groups.exclude.");
+        let error_code = ErrorCode::PolicyViolation.code();
+        return Deleted { group_id, error_code, error_message: Some(message.into()), ..Deleted::default() };
     } else if let Err(code) = share_groups::ask::delete_state(context, &group_id).await {
         code
     } else {

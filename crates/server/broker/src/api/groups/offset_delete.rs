@@ -2,7 +2,7 @@
 //!
 //! Authorization: Delete on the group, Read on each topic.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use groups::{Answer, Command, DeleteOffsets};
 use security::{Operation, Resource};
@@ -19,11 +19,16 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
         return refused(ErrorCode::GroupAuthorizationFailed);
     }
     let image = context.node.cluster.image();
+    // A mirror would restore these offsets.
+    let mut copied: BTreeSet<_> = request.topics.iter().map(|topic| &topic.name).collect();
+    copied.retain(|topic| mirrors::mirror_of_group(&image, &request.group_id, Some(topic)).is_some());
     let refusal = |topic: &Asked, partition: i32| {
         if !context.allows(Operation::Read, Resource::topic(&topic.name)) {
             Some(ErrorCode::TopicAuthorizationFailed)
         } else if image.partition(&topic.name, partition).is_none() {
             Some(ErrorCode::UnknownTopicOrPartition)
+        } else if copied.contains(&topic.name) {
+            Some(ErrorCode::PolicyViolation)
         } else {
             None
         }

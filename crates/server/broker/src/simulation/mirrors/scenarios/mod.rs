@@ -4,6 +4,7 @@ mod compaction;
 mod conditions;
 mod holes;
 mod losses;
+mod operators;
 
 use metadata::ConfigResource;
 use wire::{
@@ -276,7 +277,8 @@ fn recreated_source_topic_fails_the_topic_with_and_without_topic_ids() {
         pair.source().create_topic(TOPIC, &[]);
         pair.source().append_each(&["1", "2", "3", "4"]);
         pair.run("resume");
-        pair.assert_fails(cause);
+        pair.target().until_topic(FORTH, TOPIC, |it| it.state == "failed" && it.error.contains(cause));
+        assert_eq!(pair.target().values(), ["a", "b", "c"]);
         pair.target().delete_topic();
         pair.target().until_copied(FORTH, 4);
         pair.assert_same(TOPIC, 0, 4);
