@@ -78,7 +78,7 @@ fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offse
             return Ok(false);
         }
         tracing::warn!(%partition, from, log_end, copy = %copy.display(),
-            "truncating for a failback; read the copy with `vltava log dump`, then delete it");
+            "truncating for a failback; `vltava log resend` produces the saved records again");
     }
     Ok(true)
 }

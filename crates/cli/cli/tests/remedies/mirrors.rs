@@ -148,3 +148,38 @@ async fn skipped_records_are_reported_until_they_are_dismissed() {
     assert!(pair.target.run("vltava mirrors describe dr").contains("skipped 1 record of a.b"));
     pair.until_copied("a.b", "1\n3\n").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte() {
+    let pair = Pair::start().await;
+    pair.source.run("vltava topics create table --config cleanup.policy=compact");
+    pair.create("");
+    pair.until_copied("a.b", "1\n").await;
+    pair.target.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
+    pair.source.run(r"printf '\0\377\226\n' | vltava produce a.b --key k --header trace=7 --header trace=8");
+    pair.source.run("echo old | vltava produce table --key k");
+    let last_record = || {
+        let dump = pair.source.run(&format!(
+            "vltava log dump --records --base64 --json {}/a.b-0/*.log",
+            pair.source_node.data().display()
+        ));
+        let dump: Value = serde_json::from_str(&dump).unwrap();
+        let mut last =
+            dump["files"].as_array().unwrap().last().unwrap()["entries"].as_array().unwrap().last().unwrap().clone();
+        last["offset"].take();
+        last
+    };
+    let original = last_record();
+    assert_eq!((&original["value_base64"], &original["headers"][1]["value_base64"]), (&"AP+W".into(), &"OA==".into()));
+    let file = pair.target_node.configuration().with_file_name("client.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\n", pair.target_node.address())).unwrap();
+    pair.source.run(&format!("vltava mirrors create back --source {} --truncate", file.display()));
+    pair.source.run("vltava mirrors promote back --idle 0");
+    let resend = format!("vltava log resend {} --json", pair.source_node.data().display());
+    for (flags, succeeds, records) in [("", false, 1), ("--allow-compacted", true, 1), ("--allow-compacted", true, 0)] {
+        let output = pair.source.try_run(&format!("{resend} {flags}"));
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!((output.status.success(), &report["records"]), (succeeds, &records.into()), "{report}");
+    }
+    assert_eq!(last_record(), original);
+}

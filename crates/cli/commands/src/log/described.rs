@@ -40,6 +40,11 @@ impl Decoder {
         }
     }
 
+    /// Whether a record's bytes may be printed as they are. Those of the cluster's own logs can contain secrets.
+    pub(crate) fn shows_bytes(self, value: Option<&Bytes>) -> bool {
+        self == Decoder::Text && !value.is_some_and(is_mirror_setting)
+    }
+
     /// Key and value of a record as text; what is not there is left out.
     pub fn texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
         let plain = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();

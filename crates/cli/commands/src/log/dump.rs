@@ -4,6 +4,8 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use batch::{BatchView, Records};
 use bytes::Bytes;
 use clap::Args;
@@ -35,6 +37,10 @@ pub(super) struct Dump {
     /// Also print the records in each batch.
     #[arg(short, long)]
     records: bool,
+    /// With --records: print keys, values and header values in Base64, which keeps every byte. Internal topics are decoded
+    /// as usual.
+    #[arg(long, requires = "records")]
+    base64: bool,
     /// Print one JSON document instead of text.
     #[arg(long)]
     json: bool,
@@ -123,6 +129,9 @@ impl Dump {
         for record in records {
             match record {
                 Err(error) => return printer.damage(path, wrong(error.to_string())),
+                Ok(record) if self.base64 && !is_control && decoder.shows_bytes(record.value.as_ref()) => {
+                    printer.exact_record(&record)?;
+                }
                 Ok(record) => {
                     let (key, value) = match is_control {
                         true => (Some(document(&record)), None),
@@ -318,6 +327,18 @@ impl<W: Write> Printer<W> {
                 "max_timestamp_ms": batch.max_timestamp(), "crc_valid": valid,
             }),
         )
+    }
+
+    fn exact_record(&mut self, record: &batch::Record) -> io::Result<()> {
+        let encode = |bytes: Option<&Bytes>| bytes.map(|it| STANDARD.encode(it));
+        let headers = record.headers.iter().map(|it| {
+            json!({ "key": String::from_utf8_lossy(&it.key), "key_base64": encode(Some(&it.key)), "value_base64": encode(it.value.as_ref()) })
+        });
+        let document = json!({
+            "offset": record.offset, "timestamp_ms": record.timestamp, "key_base64": encode(record.key.as_ref()),
+            "value_base64": encode(record.value.as_ref()), "headers": headers.collect::<Vec<_>>(),
+        });
+        self.entry(&format!("    {document}"), &document)
     }
 
     fn record(

@@ -5,6 +5,7 @@ pub mod described;
 mod dump;
 mod files;
 mod member;
+mod resend;
 mod verify;
 
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use terminal::exit::Failure;
 
-/// Inspect the files of a log directory. No running node is needed, and nothing is changed.
+/// Inspect the files of a log directory. Only `resend` needs a running cluster.
 #[derive(Debug, Args)]
 pub struct Log {
     #[command(subcommand)]
@@ -22,6 +23,7 @@ pub struct Log {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Dump(dump::Dump),
+    Resend(Box<resend::Resend>),
     Verify(verify::Verify),
 }
 
@@ -30,6 +32,7 @@ impl Log {
     pub fn run(self) -> Result<ExitCode, Failure> {
         match self.verb {
             Verb::Dump(verb) => verb.run(),
+            Verb::Resend(verb) => verb.run(),
             Verb::Verify(verb) => verb.run(),
         }
     }
