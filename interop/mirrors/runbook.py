@@ -23,7 +23,7 @@ def page(address: str) -> str:
 
 def check_runbook(folder: Path) -> Iterator[str]:
     blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    prepare, fail_over, accept, go_back, promote, recover, protect = blocks
+    prepare, rehearse, fail_over, accept, go_back, promote, recover, protect = blocks
 
     def shell(block: str) -> str:
         block = block.replace("cluster health", " ".join(HEALTH))
@@ -41,6 +41,10 @@ def check_runbook(folder: Path) -> Iterator[str]:
         wait_for("the group", lambda: re.search(r"orders +0 +1 ", vltava(standby, "groups describe")))
         expect_in("mirror 'primary'", vltava(standby, "produce orders", code=1, lines="early\n"))
         yield "the standby has the records and the group, and names the mirror to a producer"
+
+        expect_in("rejoined", shell(rehearse))
+        wait_for("the copy", lambda: describe(standby, "primary")["orders"]["state"] == "mirroring")
+        yield "the standby follows again after a rehearsal"
 
         vltava(standby, "mirrors pause primary")
         vltava(primary, "produce orders", lines="unmirrored\n")
@@ -62,11 +66,11 @@ def check_runbook(folder: Path) -> Iterator[str]:
         shell(promote)
         vltava(primary, "produce orders", lines="e\n")
         expect_equal("the group's next record", vltava(primary, "consume orders --group billing --count 1"), "e\n")
-        expect_in("unmirrored", shell(recover))
+        expect_in("1 record sent", shell(recover))
         expect_in("continue the existing topic", shell(protect))
-        await_end(standby, "primary", "orders", 7)
+        await_end(standby, "primary", "orders", 8)
         for nodes in (primary, standby):
-            expect_equal(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\n")
+            expect_equal(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\nunmirrored\n")
         yield "the way back saves the truncated record, and the standby follows again"
 
         vltava(standby, "mirrors alter primary --config sync.interval.ms=200")

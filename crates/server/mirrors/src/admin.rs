@@ -1,6 +1,6 @@
 //! The requests of `vltava mirrors`. Any broker handles them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use metadata::Refusal;
@@ -17,8 +17,8 @@ use super::settings::{self, is_client_key, is_state_key};
 use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
 use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
-use super::watch::DISMISSED_LAG;
-use super::{Mirrors, Result, acls, cleanup, holes, invalid, source_groups, topics, uncopied};
+use super::watch::{About, DISMISSED_LAG, Problem};
+use super::{Mirrors, Result, acls, cleanup, holes, invalid, rejoin, source_groups, topics, uncopied};
 
 const MAX_MIRRORS: usize = 100;
 /// Attempts of a request that meets other changes of the mirror.
@@ -63,7 +63,10 @@ impl Mirrors {
                 return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
             }
             "describe" => response.mirrors.push(self.describe(name).await),
-            "promote" | "failover" => return Box::pin(self.switch(view, request, request.action == "promote")).await,
+            "rejoin" => return Box::pin(self.configure(view, request)).await,
+            "promote" | "failover" | "rehearse" => {
+                return Box::pin(self.switch(view, request, request.action == "promote")).await;
+            }
             "delete" => {
                 self.try_confirm_cleanup(name).await;
                 view = self.view(name);
@@ -76,7 +79,9 @@ impl Mirrors {
                 response.mirrors.push(self.describe(name).await);
             }
             _ if view.state() == STOPPED => {
-                return Err(invalid(format!("mirror {name} is stopped: delete it, and create a new one")));
+                return Err(invalid(format!(
+                    "mirror {name} is stopped: delete it, or run `vltava mirrors rejoin {name}`"
+                )));
             }
             "alter" => return Box::pin(self.configure(view, request)).await,
             "resume" => return Box::pin(self.resume(view, request)).await,
@@ -154,6 +159,8 @@ impl Mirrors {
     /// Creates, alters or resumes a mirror, after checking its settings and rights at the source. The response lists the
     /// topics that are added. Only a new mirror is rejected for the problems of single topics.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let before = view.stored.clone();
+        let rejoining = if request.action == "rejoin" { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
         let (mut stored, mut response) = (merged(&view, request)?, MirrorResponse::default());
         let mut source = self.source(&view.name, &stored)?;
         if let Some(unknown) = source.settings.warnings.iter().find(|it| is_misspelled(it)) {
@@ -166,7 +173,7 @@ impl Mirrors {
         }
         let mut plan = topics::plan(&mut source, &view, &topics, false, || self.now_ms()).await?;
         let ends = source.end_offsets(&topics).await;
-        let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request.truncate).await?;
+        let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request).await?;
         response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
         let groups = source_groups::read(&mut source, &ends, false).await;
@@ -180,11 +187,18 @@ impl Mirrors {
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
         let acl_error = acls::plan(&mut source, &view).await.err().map(|it| it.message);
+        let is_rejoining = |it: &mut Problem| matches!(&it.about, About::Topic(name) if rejoining.contains(name));
+        response.blockers.extend(plan.problems.extract_if(.., is_rejoining).map(|it| it.text));
+        for name in rejoining.iter().filter(|name| !topics.contains_key(*name)) {
+            let cause = "the source lacks it, or the mirror no longer selects it";
+            response.notes.push(format!("topic {name} stays writable, because {cause}").into());
+        }
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
         problems.extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
-        let state = if request.action == "alter" { view.state() } else { ACTIVE };
+        let keeps_state = request.action == "alter" || (request.action == "rejoin" && view.state() == PAUSED);
+        let state = if keeps_state { view.state() } else { ACTIVE };
         stored.insert(key::STATE.into(), state.into());
         response.mirrors.push(Mirror {
             name: view.name.clone(),
@@ -203,7 +217,7 @@ impl Mirrors {
             return Ok(response);
         }
         let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(plan.updates) };
-        let names = view.stored.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
+        let names = before.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
         if request.action == "resume" {
             update.topics.extend(self.retry_failed(&view).await);
@@ -306,6 +320,12 @@ fn deletion(view: &View) -> Result<MirrorUpdate> {
         let (topic, mirror) = (&topic.image.name, &view.name);
         return Err(invalid(format!(
             "topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first"
+        )));
+    }
+    if view.topics.values().any(|it| rejoin::is_rehearsal(&it.stored)) {
+        let mirror = &view.name;
+        return Err(invalid(format!(
+            "a rehearsal is in progress: run `vltava mirrors rejoin {mirror}` or `failover` first"
         )));
     }
     if let Some(warning) = cleanup::suspension_warning(view) {

@@ -42,9 +42,13 @@ pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptio
     Some(complete)
 }
 
-/// The topics that have failed over with configs that the source has not confirmed.
+/// The topics that have failed over with configs that the source has not confirmed. A rehearsal is never confirmed.
 pub(super) fn suspended(view: &View) -> Vec<LocalTopic> {
-    view.topics.values().filter(|topic| topic.stored.is_cleanup_suspended()).cloned().collect()
+    view.topics
+        .values()
+        .filter(|it| it.stored.is_cleanup_suspended() && !super::rejoin::is_rehearsal(&it.stored))
+        .cloned()
+        .collect()
 }
 
 pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {

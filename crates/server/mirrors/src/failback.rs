@@ -14,6 +14,7 @@ use wire::{DescribeActivityRequest, MirrorRequest, MirrorResponse};
 use super::describe::describe_topic;
 use super::gather::{Gathered, task};
 use super::local::STATUS;
+use super::rejoin::{self, FormerCopy};
 use super::source::{EARLIEST, Source, SourceTopics};
 use super::topics::Plan;
 use super::view::{LocalTopic, View, entry, offset_entries};
@@ -40,16 +41,24 @@ impl Mirrors {
         plan: &mut Plan,
         topics: &SourceTopics,
         source_ends: &BTreeMap<Key, Offset>,
-        truncates: bool,
+        request: &MirrorRequest,
     ) -> Result<BTreeMap<Str, i64>> {
+        let truncates = request.truncate;
+        // A routine `alter` or `resume` must not undo a switch.
+        let may_rejoin = truncates || ["create", "rejoin"].contains(&request.action.as_str());
         let names = plan.conflicts.iter().map(|it| it.name.clone()).collect();
         // This also shows that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
         let origins = if plan.conflicts.is_empty() { Vec::new() } else { self.read_origins(source).await? };
-        let starts = if origins.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
+        let starts =
+            if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
         let mut truncated = BTreeMap::new();
         for mut update in std::mem::take(&mut plan.conflicts) {
             let origin = origins.iter().find(|it| it.name == update.name && it.source_topic_id == update.topic_id);
+            let former = FormerCopy::find(view, &update.name, (source, topics), &status, &starts)
+                .filter(|it| may_rejoin && origin.is_none_or(|origin| it.is_later_than(origin)));
+            let own_origin = former.as_ref().map(|it| describe_topic(&it.topic, "", &Gathered::default()));
+            let origin = own_origin.as_ref().or(origin);
             let mut copied = origin.iter().flat_map(|it| &it.partitions);
             if copied.any(|it| source_ends.get(&(update.name.clone(), it.partition_index)) < Some(&it.end_offset)) {
                 plan.add_problem(
@@ -59,6 +68,21 @@ impl Mirrors {
                 continue;
             }
             let (name, follows) = (update.name.clone(), source.settings.follows_log_start);
+            if let Some(former) = &former {
+                match self.rewind(view, &mut update, origin, Some(former), &status, truncates) {
+                    Ok(_) => {
+                        if update.entries.contains(&entry(key::REMOVES, "all")) {
+                            let cause = "compaction or a deletion here has removed copied records";
+                            plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
+                        }
+                        former.carry_over(view, &mut update, |name| source.settings.excluded_configs.matches(name));
+                        truncated.insert(name, former.written);
+                        plan.updates.push(update);
+                    }
+                    Err(problem) => plan.add_problem(&name, &problem),
+                }
+                continue;
+            }
             let partitions = || origin.iter().flat_map(|it| &it.partitions);
             let only_here = partitions().filter(|_| follows).filter_map(|it| {
                 let key = (name.clone(), it.partition_index);
@@ -68,7 +92,7 @@ impl Mirrors {
             let only_here: i64 = only_here.sum();
             let checked =
                 origin.map_or(Ok(()), |_| check_history(&self.options_of(view, &name), &update, follows, only_here));
-            match checked.and_then(|()| self.rewind(view, &mut update, origin, &status, truncates)) {
+            match checked.and_then(|()| self.rewind(view, &mut update, origin, None, &status, truncates)) {
                 Ok(count) => {
                     if only_here > 0 {
                         let note = format!(
@@ -117,6 +141,7 @@ impl Mirrors {
         view: &View,
         update: &mut TopicUpdate,
         origin: Option<&Described>,
+        former: Option<&FormerCopy>,
         status: &Gathered,
         truncates: bool,
     ) -> std::result::Result<i64, String> {
@@ -144,8 +169,16 @@ impl Mirrors {
         }
         let set = replicas::live_config::set_for(&view.image, &ConfigResource::topic(&update.name));
         let options = self.options_of(view, &update.name);
+        let is_diskless = set.get("diskless.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let own_configs = view.image.configs_of(&ConfigResource::topic(&update.name));
+        let holds_state = own_configs.is_some_and(|it| metadata::state::StateTopic::of(&update.name, it).is_some());
         let removes = match excess {
-            _ if set.get("diskless.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
+            // Such a topic is diskless by default. It stays tiered, and raises a condition after the switch.
+            0 if is_diskless && holds_state => {
+                update.configs.push(super::configs::config("diskless.enable", None));
+                "nothing"
+            }
+            _ if is_diskless => {
                 return Err(format!("it exists here as a diskless topic: {REMEDY}"));
             }
             0 => "nothing",
@@ -155,13 +188,15 @@ impl Mirrors {
                     "it has {excess} records that the source lacks, and a tiered topic cannot be truncated: save them, then {REMEDY}"
                 ));
             }
-            _ if !truncates => {
-                return Err(format!(
-                    "it has {excess} records that the source lacks: --truncate saves and removes them"
-                ));
+            _ if !truncates && former.is_none_or(|it| it.written > 0) => {
+                let count = former.map_or(excess, |it| it.written);
+                let is_rehearsal = former.is_some_and(|it| rejoin::is_rehearsal(&it.topic.stored));
+                let effect = if is_rehearsal { "discards" } else { "saves and removes" };
+                return Err(format!("it has {count} records that the source lacks: --truncate {effect} them"));
             }
+            _ if former.is_some_and(|it| it.is_intact(options.cleanup_policy.compact)) => "tail",
             // Compaction may have removed older values in favour of the truncated ones.
-            _ if options.cleanup_policy.compact => "all",
+            _ if options.cleanup_policy.compact || former.is_some() => "all",
             _ => "tail",
         };
         update

@@ -4,7 +4,7 @@
 //!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ holes, writes
 //!                    gaps ─▶ compare ─▶ committed
 //!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
-//!  any broker:       admin ─▶ describe, promote, failback        watch ─▶ conditions
+//!  any broker:       admin ─▶ describe, promote, failback, rejoin        watch ─▶ conditions
 //! ```
 //!
 //! The state is in the metadata log (`metadata::image::mirror`). Every change names the version of the mirror on which
@@ -35,6 +35,7 @@ mod not_carried;
 mod offsets;
 mod patterns;
 mod promote;
+mod rejoin;
 mod rewind;
 mod settings;
 mod share_groups;

@@ -16,7 +16,7 @@ use super::patterns::Patterns;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
-use super::{Key, Mirrors, Result, cleanup, gaps, invalid, source_groups, topics, uncopied};
+use super::{Key, Mirrors, Result, cleanup, gaps, invalid, rejoin, source_groups, topics, uncopied};
 
 /// How long one request waits for the topics to become writable.
 const STOP_WAIT: Duration = Duration::from_secs(2);
@@ -68,6 +68,12 @@ impl Mirrors {
         let (mut response, stops_mirror) =
             (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
         let mut may_respond = true;
+        let is_rehearsal = request.action == "rehearse";
+        if is_rehearsal {
+            selection.pending(&view).iter().try_for_each(|topic| rejoin::check_rehearsable(&view, topic))?;
+        } else {
+            response.notes.extend(self.end_rehearsal(&mut view, &selection, request).await?);
+        }
         if stops_mirror || !selection.pending(&view).is_empty() {
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
@@ -101,7 +107,9 @@ impl Mirrors {
             }
             let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
             update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
-            if !stops_mirror {
+            if is_rehearsal {
+                update.topics.iter_mut().for_each(|it| it.entries.insert(0, entry(rejoin::REHEARSAL, true)));
+            } else if !stops_mirror {
                 update.settings.extend(selection.pending(&view).iter().map(super::switched::entry_for));
             }
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
@@ -146,6 +154,31 @@ impl Mirrors {
             status.source_ends.extend(ends);
         }
         Ok(respond(response, &view, &status, &selection))
+    }
+
+    /// A failover turns the rehearsal of its topics into a real one. Returns a warning if it does.
+    async fn end_rehearsal(
+        &self,
+        view: &mut View,
+        selection: &Selection,
+        request: &MirrorRequest,
+    ) -> Result<Option<Str>> {
+        let topics = view.topics.values().filter(|it| selection.includes(&it.image.name));
+        let rehearsed = topics.filter(|it| rejoin::is_rehearsal(&it.stored));
+        let updates: Vec<_> = rehearsed.map(|it| it.update(vec![removal(rejoin::REHEARSAL)])).collect();
+        if updates.is_empty() {
+            return Ok(None);
+        }
+        if request.action == "promote" {
+            return Err(invalid(format!(
+                "a rehearsal is in progress: run `vltava mirrors rejoin {}` first",
+                view.name
+            )));
+        }
+        self.update(view, MirrorUpdate { validate_only: request.dry_run, ..of_topics(updates) }).await?;
+        Ok(Some(
+            "the topics keep what the rehearsal wrote, and lack all that the source has received since it began".into(),
+        ))
     }
 
     pub(super) async fn try_confirm_cleanup(&self, name: &str) {

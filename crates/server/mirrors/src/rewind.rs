@@ -8,6 +8,8 @@ use replicas::partition::{Mirrored, Partition};
 use storage::{LogDirectory, StorageError, Truncation};
 use types::{NO_NODE, Offset};
 
+use super::rejoin::DISCARDED_ENDS;
+
 /// Has this replica still to truncate or to save records for the current failback?
 pub(super) fn awaits_rewind(partition: &Partition) -> bool {
     Mirrored::of(partition).with(|state| state.awaits_rewind(partition.number())) == Some(true)
@@ -31,7 +33,15 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
         return;
     }
     let _gate = partition.lock_write_gate();
-    let is_done = save_and_truncate(partition, directory, common_end, target).unwrap_or_else(|error| {
+    let discarded_ends = mirrored.with(|state| state.read_only_topic().map(|it| it.offsets(DISCARDED_ENDS))).flatten();
+    let discarded_end = discarded_ends.and_then(|ends| ends.get(partition.number() as usize).copied());
+    let truncated = if discarded_end.is_some_and(|end| partition.log_end() <= end) {
+        // The log ends with the markers of a switch, or with the writes of a rehearsal.
+        truncate_for_failback(partition, directory, target).map(|()| true)
+    } else {
+        save_and_truncate(partition, directory, common_end, target)
+    };
+    let is_done = truncated.unwrap_or_else(|error| {
         tracing::error!(%partition, %error, "cannot truncate for a failback; `vltava mirrors resume` tries again");
         false
     });

@@ -92,7 +92,9 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
         ranges.push(range(key, leader.log_start_offset, leader.committed_end));
     }
     let ends: Vec<Offset> = ranges.iter().map(|it| it.end_offset).collect();
-    let entries = [offset_entries(key::COMMON_ENDS, &ends), offset_entries(key::ABORTED, &aborted)].concat();
+    let starts: Vec<Offset> = ranges.iter().map(|it| it.start_offset).collect();
+    let lists = [(key::COMMON_ENDS, ends), (key::ABORTED, aborted), (super::rejoin::START_OFFSETS, starts)];
+    let entries = lists.iter().flat_map(|(key, offsets)| offset_entries(key, offsets)).collect();
     Ok((topic.enter(TopicState::Stopped, entries), ranges))
 }
 

@@ -4,6 +4,7 @@
 use metadata::image::mirror::TopicState;
 use wire::mirror_update::Setting;
 
+use super::rejoin::is_rehearsal;
 use super::view::{LocalTopic, STOPPED, View, setting};
 
 /// Precedes a topic's name.
@@ -21,5 +22,5 @@ pub(super) fn entry_for(topic: &LocalTopic) -> Setting {
 pub(super) fn missing_entries(view: &View) -> Vec<Setting> {
     let is_switched = |it: &&LocalTopic| matches!(it.stored.state(), TopicState::Stopping | TopicState::Stopped);
     let topics = view.topics.values().filter(|_| view.state() != STOPPED).filter(is_switched);
-    topics.filter(|it| !contains(view, &it.image.name)).map(entry_for).collect()
+    topics.filter(|it| !is_rehearsal(&it.stored) && !contains(view, &it.image.name)).map(entry_for).collect()
 }

@@ -15,7 +15,7 @@ use super::describe::describe_topic;
 use super::gather::Gathered;
 use super::patterns::literal;
 use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
-use super::{Mirrors, Running, cleanup, gaps, holes, uncopied};
+use super::{Mirrors, Running, cleanup, gaps, holes, rejoin, uncopied};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A longer lag is a warning.
@@ -167,6 +167,10 @@ impl Found<'_> {
                 lasting.push(since(skipped, stored.text(holes::UNDISMISSED_MS)));
             }
         }
+        if let Some(topic) = view.topics.values().find(|it| rejoin::is_rehearsal(&it.stored)) {
+            let rehearsal = MIRROR_REHEARSAL.because(MIRROR_REHEARSAL.usual_cause).mirror(&view.name);
+            lasting.push(since(rehearsal, topic.stored.text(key::COMPLETE_MS)));
+        }
         lasting.extend(suspensions(view));
         for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {
             let unmatched = MIRROR_PATTERN_UNMATCHED.because(uncopied::pattern_warning(key, pattern));
@@ -205,7 +209,8 @@ impl Found<'_> {
             let waiting = MIRROR_WAITING.because(reason).mirror(&view.name).key(state.name());
             self.conditions.push((waiting.with("verb", verb).with("flags", flags), false));
         }
-        let stopped = view.topics_in(TopicState::Stopped);
+        let mut stopped = view.topics_in(TopicState::Stopped);
+        stopped.retain(|it| !rejoin::is_rehearsal(&it.stored));
         if stopped.is_empty() {
             return;
         }

@@ -73,4 +73,10 @@ kinds! {
         .problem("mirror {mirror} has skipped records of {topic}")
         .remedy("check whether a consumer in this cluster needed them, then run `vltava mirrors dismiss {mirror} \
              --topics {pattern}`");
+
+    /// A failover is being [rehearsed](disaster-recovery.md#rehearse), so the standby does not follow the primary.
+    MIRROR_REHEARSAL = Kind::warning("mirror-rehearsal")
+        .problem("mirror {mirror} does not copy during a rehearsal")
+        .cause("an operator has made its topics writable with --rehearse")
+        .remedy("stop the applications here, and discard what they wrote with `vltava mirrors rejoin {mirror} --truncate`");
 }

@@ -183,3 +183,15 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
     }
     assert_eq!(last_record(), original);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn rehearsal_ends_with_its_remedy_and_leaves_nothing_behind() {
+    let pair = Pair::start().await;
+    pair.create("");
+    pair.until_copied("a.b", "1\n").await;
+    pair.target.run("vltava mirrors failover dr --rehearse && echo drill | vltava produce a.b");
+    pair.source.run("echo 2 | vltava produce a.b");
+    pair.remedy("mirror-rehearsal").await;
+    pair.until_copied("a.b", "1\n2\n").await;
+    pair.target.run("vltava cluster health");
+}

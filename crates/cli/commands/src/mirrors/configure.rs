@@ -1,4 +1,4 @@
-//! `vltava mirrors create|alter`.
+//! `vltava mirrors create|alter|rejoin`.
 
 use std::path::PathBuf;
 
@@ -87,6 +87,51 @@ impl Configure {
             "mirror {}: {done}; source cluster {}, {groups} with offsets",
             mirror.name, mirror.source_cluster_id
         ));
+        Ok(report)
+    }
+}
+
+/// Make switched topics read-only again, and continue their copy where it ended. This ends a rehearsal.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  vltava mirrors rejoin primary --truncate --dry-run
+  vltava mirrors rejoin primary --truncate")]
+pub(super) struct Rejoin {
+    #[command(flatten)]
+    mirror: Named,
+    /// The topics that match these regular expressions [default: those of the rehearsal, or all of a stopped mirror].
+    #[arg(long, value_name = "PATTERNS", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    topics: Option<String>,
+    /// Remove the records that were written here since the switch. They are saved, unless it was a rehearsal.
+    #[arg(long)]
+    truncate: bool,
+    /// Show what would be removed, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Rejoin {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let request = MirrorRequest {
+            topics: self.topics.unwrap_or_default().into(),
+            truncate: self.truncate,
+            dry_run: self.dry_run,
+            ..self.mirror.request("rejoin")
+        };
+        let response = health::mirrors::request(admin, &request).await?;
+        let mut report = self.mirror.report(&response);
+        let Some(mirror) = response.mirrors.first().filter(|_| response.blockers.is_empty()) else { return Ok(report) };
+        let mut table = Table::new(&["TOPIC", "PARTITIONS", "REMOVED-RECORDS"]);
+        for topic in &mirror.topics {
+            table.row([
+                topic.name.to_string(),
+                topic.partitions.len().to_string(),
+                topic.truncated_records.to_string(),
+            ]);
+        }
+        report.table(&table, "no topics to add");
+        let outcome = if self.dry_run { "checked, nothing changed" } else { "rejoined" };
+        report.line(format!("mirror {}: {outcome}", mirror.name));
         Ok(report)
     }
 }

@@ -58,6 +58,7 @@ enum Verb {
   vltava mirrors failover old --dry-run     shows what would be lost
   vltava mirrors failover old")]
     Failover(switch::Failover),
+    Rejoin(configure::Rejoin),
     /// Accept the lost records that a mirror's conditions report. A further loss raises them again.
     #[command(after_help = "Examples:\n  vltava mirrors dismiss old --topics orders")]
     Dismiss(Dismiss),
@@ -109,6 +110,7 @@ impl Mirrors {
                 Verb::Resume(verb) => verb.run(&admin, "resume").await,
                 Verb::Promote(verb) => verb.run(&admin).await,
                 Verb::Failover(verb) => verb.run(&admin).await,
+                Verb::Rejoin(verb) => verb.run(&admin).await,
                 Verb::Dismiss(verb) => verb.run(&admin).await,
                 Verb::Delete(verb) => verb.run(&admin, "delete").await,
             }

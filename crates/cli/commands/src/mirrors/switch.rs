@@ -43,6 +43,9 @@ pub(super) struct Failover {
     /// Apply the copied retention and compaction configs, although the source may have changed them since.
     #[arg(long)]
     accept_retention: bool,
+    /// Only practise: `vltava mirrors rejoin` later discards what was written here, and continues the copy.
+    #[arg(long, conflicts_with = "accept_retention")]
+    rehearse: bool,
 }
 
 #[derive(Debug, Args)]
@@ -62,25 +65,32 @@ struct Switch {
 
 impl Promote {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        self.switch.run(admin, Some(self.idle), false).await
+        self.switch.run(admin, "promote", Some(self.idle), false).await
     }
 }
 
 impl Failover {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        self.switch.run(admin, None, self.accept_retention).await
+        let action = if self.rehearse { "rehearse" } else { "failover" };
+        self.switch.run(admin, action, None, self.accept_retention).await
     }
 }
 
 impl Switch {
     /// A promotion has an idle time, and a failover has none.
-    async fn run(self, admin: &Admin, idle: Option<u32>, accepts_retention: bool) -> Result<Report, Failure> {
+    async fn run(
+        self,
+        admin: &Admin,
+        action: &str,
+        idle: Option<u32>,
+        accepts_retention: bool,
+    ) -> Result<Report, Failure> {
         let request = MirrorRequest {
             topics: self.topics.clone().unwrap_or_default().into(),
             dry_run: self.dry_run,
             truncate: accepts_retention,
             quiet_ms: i64::from(idle.unwrap_or(0)) * 1_000,
-            ..self.mirror.request(if idle.is_some() { "promote" } else { "failover" })
+            ..self.mirror.request(action)
         };
         let response = self.repeat(admin, &request).await;
         terminal::end_progress();
@@ -110,6 +120,9 @@ impl Switch {
         let outcome =
             if self.dry_run { "can be switched; nothing changed" } else { "can now be written in this cluster" };
         report.line(format!("mirror {}: {} {outcome}", mirror.name, counted(mirror.topics.len(), "topic")));
+        if action == "rehearse" && !self.dry_run {
+            report.line(format!("end the rehearsal with `vltava mirrors rejoin {} --truncate`", mirror.name));
+        }
         Ok(report)
     }
 

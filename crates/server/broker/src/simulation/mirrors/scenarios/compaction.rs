@@ -19,7 +19,7 @@ impl World {
         self.put(&self.leader(TOPIC, 0).log_end().to_string(), Some(&"x".repeat(1_000)), None);
     }
 
-    fn bytes_out(&self) -> u64 {
+    pub(super) fn bytes_out(&self) -> u64 {
         self.nodes()
             .filter_map(|node| Some(node.broker.as_ref()?.partitions.topic(TOPIC)?.counts().bytes_out.value()))
             .sum()

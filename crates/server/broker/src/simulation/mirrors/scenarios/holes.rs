@@ -3,13 +3,13 @@
 use super::*;
 
 impl World {
-    fn begin_transaction(&mut self, producer: i64, value: &str) {
+    pub(super) fn begin_transaction(&mut self, producer: i64, value: &str) {
         let mut batch = BatchBuilder::new(0).producer(producer, 0, 0).transactional();
         batch.append(self.clock.now_ms(), Some(b"key"), Some(value.as_bytes()), &[]);
         self.append_batch(batch);
     }
 
-    fn commit_transaction(&mut self, producer: i64) {
+    pub(super) fn commit_transaction(&mut self, producer: i64) {
         let marker = batch::EndTransactionMarker { committed: true, coordinator_epoch: 0 };
         self.append_batch(BatchBuilder::end_transaction(producer, 0, self.clock.now_ms(), marker));
     }

@@ -14,7 +14,7 @@ impl Pair {
 }
 
 impl World {
-    fn until_blocked(&mut self, request: &MirrorRequest, reason: &str) {
+    pub(super) fn until_blocked(&mut self, request: &MirrorRequest, reason: &str) {
         self.until(request, |it| it.blockers.iter().any(|it| it.contains(reason)));
     }
 

@@ -5,6 +5,7 @@ mod conditions;
 mod holes;
 mod losses;
 mod operators;
+mod rehearsals;
 
 use metadata::ConfigResource;
 use wire::{

@@ -1,0 +1,156 @@
+//! Switched topics return to their mirror, as after the rehearsal of a failover. Each is truncated to the offsets at which
+//! its copy ended, so only the source's newer records are copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use metadata::ConfigResource;
+use metadata::image::Configs;
+use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use types::{Offset, Str};
+use wire::MirrorRequest;
+use wire::mirror_update::Topic as TopicUpdate;
+
+use super::copy::check_identity;
+use super::gather::Gathered;
+use super::patterns::Patterns;
+use super::source::{Source, SourceTopics};
+use super::view::{LocalTopic, STOPPED, View, entry, offset_entries};
+use super::{Key, Result, configs, invalid, switched};
+
+/// The key that marks a topic whose failover is a rehearsal.
+pub(super) const REHEARSAL: &str = "rehearsal";
+/// The key of the log start offsets at the switch, by partition.
+pub(super) const START_OFFSETS: &str = "start.offsets";
+/// The key of the log end offsets up to which a rewind saves nothing, by partition.
+pub(super) const DISCARDED_ENDS: &str = "discarded.ends";
+/// The starts of the keys that describe the copied records, and so remain true.
+const KEPT_KEYS: [&str; 3] = ["gaps.", "skipped", "tombstones."];
+
+/// A rehearsal keeps compaction suspended, so that its writes replace no copied value.
+pub(super) fn is_rehearsal(stored: &MirroredTopic) -> bool {
+    !stored.text(REHEARSAL).is_empty() && stored.is_cleanup_suspended()
+}
+
+/// Rejects the rehearsal of a topic that could not return.
+pub(super) fn check_rehearsable(view: &View, topic: &LocalTopic) -> Result<()> {
+    let name = &topic.image.name;
+    let reason = if topic.stored.state() != TopicState::Mirroring {
+        topic.stored.state().name()
+    } else if replicas::live_config::is_enabled(&view.image, name, "remote.storage.enable") {
+        "tiered"
+    } else {
+        return Ok(());
+    };
+    Err(invalid(format!("topic {name} is {reason}, so it could not rejoin: name the other topics with --topics")))
+}
+
+/// Removes the request's topics from the view, so that a plan adds them again. Returns their names.
+pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeSet<Str>> {
+    let stopped = view.topics_in(TopicState::Stopped);
+    let rehearsed = stopped.iter().filter(|it| is_rehearsal(&it.stored));
+    let mut names: BTreeSet<Str> = rehearsed.map(|it| it.image.name.clone()).collect();
+    let all = stopped.iter().map(|it| it.image.name.clone());
+    if !request.topics.is_empty() {
+        let patterns = Patterns::parse("--topics", &request.topics)?;
+        let deleted = view.stored.keys().filter_map(|key| key.strip_prefix(switched::PREFIX)).map(Str::from);
+        let deleted = deleted.filter(|name| !view.topics.contains_key(name));
+        names = all.chain(deleted).filter(|name| patterns.matches(name)).collect();
+    } else if names.is_empty() && view.state() == STOPPED {
+        names = all.collect();
+    }
+    // A stopped mirror without topics can still continue.
+    if names.is_empty() && (view.state() != STOPPED || !request.topics.is_empty()) {
+        let mirror = &view.name;
+        return Err(invalid(format!("no topic rejoins mirror {mirror}: name topics that were switched with --topics")));
+    }
+    view.topics.retain(|name, _| !names.contains(name));
+    let mut stored = Configs::clone(&view.stored);
+    stored.retain(|key, _| key.strip_prefix(switched::PREFIX).is_none_or(|name| !names.contains(name)));
+    view.stored = Arc::new(stored);
+    Ok(names)
+}
+
+/// A topic here that was a copy of the source's until its switch.
+pub(super) struct FormerCopy {
+    pub(super) topic: LocalTopic,
+    /// The offsets after the switch's markers.
+    pub(super) written: i64,
+    log_ends: Vec<Offset>,
+    /// A deletion here has removed records that the source still has.
+    lacks_start: bool,
+}
+
+impl FormerCopy {
+    pub(super) fn find(
+        view: &View,
+        name: &Str,
+        (source, topics): (&Source, &SourceTopics),
+        status: &Gathered,
+        source_starts: &BTreeMap<Key, Offset>,
+    ) -> Option<FormerCopy> {
+        let stored = view.image.mirrored_topic(name).filter(|it| {
+            it.state() == TopicState::Stopped
+                && it.text(key::SOURCE_CLUSTER) == source.cluster_id.as_str()
+                && check_identity(topics.get(name), it.source_topic_id()).is_ok()
+                && it.offsets(key::DIVERGED_AT).iter().all(|offset| *offset < 0)
+        })?;
+        let [ends, aborted, starts] = [key::COMMON_ENDS, key::ABORTED, START_OFFSETS].map(|key| stored.offsets(key));
+        let topic = LocalTopic { image: view.image.topic(name)?.clone(), stored };
+        let mut copy = FormerCopy { topic, written: 0, log_ends: Vec::new(), lacks_start: false };
+        for (index, key) in copy.topic.keys().into_iter().enumerate() {
+            let (log_start, log_end) =
+                status.leaders.get(&key).map_or((0, 0), |it| (it.log_start_offset, it.log_end_offset));
+            let end = ends.get(index).copied().unwrap_or(0);
+            let markers = if end > 0 { aborted.get(index).unwrap_or(&0) + 1 } else { 0 };
+            // Earlier versions stored no start offsets.
+            let allowed_start = starts.get(index).map_or(end, |it| *it.max(source_starts.get(&key).unwrap_or(&0)));
+            copy.written += (log_end - end - markers).max(0);
+            copy.lacks_start |= log_start > allowed_start.min(end);
+            copy.log_ends.push(log_end);
+        }
+        Some(copy)
+    }
+
+    /// Of two switches between the same topics, the later one has the higher offsets.
+    pub(super) fn is_later_than(&self, other: &wire::mirror_response::Topic) -> bool {
+        let own: i64 = self.topic.stored.offsets(key::COMMON_ENDS).iter().sum();
+        own > other.partitions.iter().map(|it| it.end_offset).sum()
+    }
+
+    /// Whether the topic still has every copied record that the source may have.
+    pub(super) fn is_intact(&self, is_compacted: bool) -> bool {
+        let stored = &self.topic.stored;
+        let has_aborted = stored.offsets(key::ABORTED).iter().any(|count| *count > 0);
+        let may_have_compacted = is_compacted && !stored.is_cleanup_suspended() && (self.written > 0 || has_aborted);
+        !self.lacks_start && !may_have_compacted
+    }
+
+    /// Adds what the topic knows from before its switch.
+    pub(super) fn carry_over(&self, view: &View, update: &mut TopicUpdate, is_excluded: impl Fn(&str) -> bool) {
+        let stored = &self.topic.stored;
+        let kept = stored.entries().iter().filter(|(name, _)| KEPT_KEYS.iter().any(|start| name.starts_with(start)));
+        let mut entries: Vec<_> = kept.map(|(name, value)| entry(name, value)).collect();
+        if is_rehearsal(stored) {
+            entries.extend(offset_entries(DISCARDED_ENDS, &vec![Offset::MAX; self.log_ends.len()]));
+        } else if self.written == 0 {
+            entries.extend(offset_entries(DISCARDED_ENDS, &self.log_ends));
+        }
+        update.entries.splice(0..0, entries);
+        let lag_ms = stored.number(key::LAG_MS);
+        update
+            .entries
+            .push(entry(key::COMPLETE_MS, if lag_ms < 0 { 0 } else { stored.number(key::COMPLETE_MS) - lag_ms }));
+        // A config that was changed here stays, and one that the source has removed goes.
+        let resource = ConfigResource::topic(&update.name);
+        let is_copy = |name: &str| {
+            view.image.config(&resource, name) == stored.entries().get(format!("{}{name}", key::COPIED_PREFIX).as_str())
+        };
+        for name in stored.entries().keys().filter_map(|it| it.strip_prefix(key::COPIED_PREFIX)) {
+            if !is_excluded(name) && update.configs.iter().all(|it| it.name != name) {
+                update.configs.push(configs::config(name, None));
+            }
+        }
+        update.configs.retain(|it| is_copy(&it.name));
+    }
+}
