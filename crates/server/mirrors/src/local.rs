@@ -38,6 +38,8 @@ pub(super) const DELETE: &str = "delete";
 pub(super) const CLAMP: &str = "clamp";
 /// The same, and fail if a group with members is beyond them.
 pub(super) const REWIND: &str = "rewind";
+/// Move those offsets that are at the start of a range to its end.
+pub(super) const PASS_MARKERS: &str = "pass-markers";
 
 /// The error of a replica that has not completed its part of a failback.
 pub(super) const NOT_REWOUND: &str = "not rewound";
@@ -73,7 +75,7 @@ impl Mirrors {
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
-            CLAMP | REWIND => self.clamp_local(task).await?,
+            CLAMP | REWIND | PASS_MARKERS => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
         }
         Ok(report)

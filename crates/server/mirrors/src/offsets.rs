@@ -12,7 +12,7 @@ use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
 
 use super::gather::{Gathered, task};
-use super::local::{COMMIT_FINAL, REWIND};
+use super::local::{COMMIT_FINAL, PASS_MARKERS, REWIND};
 use super::source_groups::commit;
 use super::view::{REWOUND_MS, View, of_topics};
 use super::{Key, Mirrors, Result, unavailable};
@@ -253,7 +253,11 @@ impl Mirrors {
         for id in self.group_ids() {
             let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
             let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
-                let offset = ranges.get(key).map(|range| own.offset.max(range.start_offset).min(range.end_offset))?;
+                let range = ranges.get(key)?;
+                let offset = match task.kind.as_str() {
+                    PASS_MARKERS => (own.offset == range.start_offset).then_some(range.end_offset)?,
+                    _ => own.offset.max(range.start_offset).min(range.end_offset),
+                };
                 let is_old =
                     !local.has_members && own.leader_epoch == NO_EPOCH && own.commit_timestamp < refresh_before_ms;
                 (offset != own.offset || is_old).then(|| commit(key, offset, &own.metadata))

@@ -12,7 +12,7 @@ use wire::mirror_task::Range;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::gather::{Gathered, task};
-use super::local::{CLAMP, REWIND, SEAL, STATUS};
+use super::local::{CLAMP, PASS_MARKERS, REWIND, SEAL, STATUS};
 use super::view::{LocalTopic, REWOUND_MS, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
 
@@ -66,8 +66,12 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     }
     if !updates.is_empty() {
         let count = updates.len();
+        let markers: Vec<Range> = ranges.iter().filter_map(|it| markers_after(it, &reports)).collect();
         mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;
-        if !is_stop {
+        if is_stop {
+            // Otherwise a group that has read everything shows a lag. Earlier versions reject the task, which is harmless.
+            let _ = mirrors.clamp(&view, PASS_MARKERS, markers).await;
+        } else {
             updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
         }
         mirrors.update(&mut view, of_topics(updates)).await?;
@@ -78,6 +82,13 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
 
 pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: Offset) -> Range {
     Range { topic, partition, start_offset, end_offset, ..Range::default() }
+}
+
+/// The offsets of the markers that follow the copied records.
+fn markers_after(copied: &Range, reports: &Gathered) -> Option<Range> {
+    let key = (copied.topic.clone(), copied.partition);
+    let log_end = reports.leaders.get(&key)?.log_end_offset;
+    Some(range(key, copied.end_offset, log_end))
 }
 
 fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {

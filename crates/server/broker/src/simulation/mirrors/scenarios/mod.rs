@@ -234,7 +234,8 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
     pair.source().run_for(3_000);
     assert_eq!(
         ["ahead", "reset", "moved", "private"].map(|group| pair.target().group_offset(group, TOPIC)),
-        [3, 0, 2, -1]
+        // A group at the end continues after the marker of the switch.
+        [4, 0, 2, -1]
     );
 }
 
