@@ -1,9 +1,10 @@
 //! Copies ACLs, if the mirror is set to. Those of the cluster resource stay behind, so that the source cannot lock out
-//! this cluster's operators or appoint new ones. Only ACLs that the mirror has created are deleted.
+//! this cluster's operators or appoint new ones. Only ACLs that the mirror has created are deleted, and one that an
+//! operator has deleted here is not created again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::image::mirror::{TopicState, acls_resource};
+use metadata::image::mirror::{MirroredTopic, TopicState, acls_resource, encode_offsets};
 use security::{PatternType, Permission, ResourceType};
 use types::{Str, Uuid};
 use wire::describe_acls_response::Resource;
@@ -13,10 +14,13 @@ use wire::{DescribeAclsRequest, MirrorUpdate};
 use super::Result;
 use super::settings::MirrorSettings;
 use super::source::{self, Source};
-use super::view::View;
+use super::view::{View, setting};
 
 /// The code of ANY in each field of a filter.
 const ANY: i8 = 1;
+
+/// The key of the fingerprints of the source's ACLs that have existed here.
+const APPLIED: &str = "state.acls";
 
 /// Resource type, pattern type, operation and permission; resource name, principal and host.
 type Fields = ([i8; 4], [Str; 3]);
@@ -62,6 +66,18 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
     };
     let is_gone = |id: &Uuid| present.get(id).is_none_or(|fields| !wanted.contains(fields) && !is_frozen(fields));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
+    let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
+    let current: BTreeSet<i64> = wanted.iter().map(fingerprint).collect();
+    let mut settings = Vec::new();
+    if current != applied {
+        let lists = encode_offsets(APPLIED, &Vec::from_iter(current));
+        let gone =
+            view.stored.keys().filter(|key| key.starts_with(APPLIED) && lists.iter().all(|it| it.0 != key.as_str()));
+        settings.extend(gone.map(|key| setting(key, None)));
+        settings.extend(lists.iter().map(|(key, list)| setting(key, Some(list.as_str()))));
+    }
+    wanted.retain(|fields| !applied.contains(&fingerprint(fields)));
     for fields in present.values() {
         wanted.remove(fields);
     }
@@ -77,8 +93,13 @@ pub(super) async fn plan(source: &mut Source, view: &View) -> Result<Option<Mirr
             ..Acl::default()
         },
     );
-    let update = MirrorUpdate { acls: acls.collect(), removed_acl_ids, ..MirrorUpdate::default() };
-    Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty()))
+    let update = MirrorUpdate { acls: acls.collect(), removed_acl_ids, settings, ..MirrorUpdate::default() };
+    Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty() || !it.settings.is_empty()))
+}
+
+fn fingerprint((codes, names): &Fields) -> i64 {
+    let names = names.iter().flat_map(|name| name.as_str().bytes().chain([0]));
+    super::deleted_groups::hash(codes.iter().map(|code| *code as u8).chain(names))
 }
 
 /// The names of this cluster's topics, in order.

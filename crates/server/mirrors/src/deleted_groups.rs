@@ -25,7 +25,7 @@ const MAX_GROUPS: usize = 10_000;
 const PARTITION_BITS: i64 = 0xffff;
 
 /// FNV-1a. The result is stored, so the function must not change.
-fn hash(bytes: impl Iterator<Item = u8>) -> i64 {
+pub(super) fn hash(bytes: impl Iterator<Item = u8>) -> i64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)) as i64
 }
 
