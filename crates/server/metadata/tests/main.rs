@@ -11,5 +11,6 @@ mod memory;
 mod partitions;
 mod replay;
 mod single_node;
+mod state;
 mod support;
 mod topics;

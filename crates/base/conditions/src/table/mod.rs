@@ -18,6 +18,7 @@ pub mod mirrors;
 pub mod nodes;
 pub mod queues;
 pub mod services;
+pub mod state;
 pub mod store;
 
 /// The sections of the manual.
@@ -28,6 +29,7 @@ pub(crate) static FAMILIES: &[(&str, &[&Kind])] = &[
     ("Groups, queues and transactions", queues::ALL),
     ("Object storage", store::ALL),
     ("Mirrors", mirrors::ALL),
+    ("State in backups and mirrors", state::ALL),
     ("Connect and the Schema Registry", services::ALL),
 ];
 

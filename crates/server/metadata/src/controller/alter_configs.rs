@@ -11,7 +11,9 @@ use types::{ErrorCode, NodeId, Str};
 
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use crate::Refusal;
+use crate::image::mirror::{TopicState, key, topic_resource};
 use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType, size};
+use crate::state::StateTopic;
 
 /// The longest value, in bytes.
 pub const MAX_CONFIG_VALUE_LENGTH: usize = i16::MAX as usize;
@@ -112,6 +114,11 @@ pub(super) fn change(
             None => configs.remove(name),
         };
     }
+    for (name, value) in backup_configs(draft, resource, &present, &configs) {
+        changes.retain(|change| change.0 != name);
+        changes.push((name.clone(), Some(value.clone())));
+        configs.insert(name, value);
+    }
     check_amount(resource, &present, &configs)?;
     draft.options().configs.check(resource, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
@@ -134,6 +141,23 @@ pub(super) fn change(
         clear_eligible_replicas(draft, resource);
     }
     Ok(())
+}
+
+/// The configs that put a topic with a service's state into the backup. A mirrored topic cannot be diskless.
+pub(super) fn backup_configs(
+    draft: &Draft<'_>,
+    resource: &ConfigResource,
+    present: &Configs,
+    configs: &Configs,
+) -> Vec<(Str, Str)> {
+    if resource.kind != ResourceType::TOPIC || !draft.options().configs.has_backup() {
+        return Vec::new();
+    }
+    // A mirror stores this state before it creates the topic.
+    match draft.image().config(&topic_resource(&resource.name), key::STATE) {
+        Some(state) if *state != TopicState::Stopped.name() => Vec::new(),
+        _ => StateTopic::backup_configs(&resource.name, present, configs),
+    }
 }
 
 /// Forgets the eligible leader replicas of a topic, or of all topics. A partition that nobody leads and whose in-sync set is

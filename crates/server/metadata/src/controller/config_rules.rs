@@ -25,6 +25,11 @@ pub trait ConfigRules: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// Does the cluster write a backup to its object store?
+    fn has_backup(&self) -> bool {
+        false
+    }
+
     /// Is the value of this key a list, to which can be appended?
     fn is_list(&self, kind: ResourceType, name: &str) -> bool;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use records::{MetadataRecord, TopicRecord};
 use types::{CLUSTER_METADATA, ErrorCode, NodeId, Str, Uuid, validate_topic_name};
 
-use super::alter_configs::check_value;
+use super::alter_configs::{backup_configs, check_value};
 use super::config_rules::EffectiveConfig;
 use super::draft::Draft;
 use super::placement::{Placer, check_chosen_replicas, new_partition};
@@ -176,6 +176,7 @@ fn check_configs(draft: &Draft<'_>, topic: &NewTopic) -> Result<Configs, Refusal
         configs.insert(name.clone(), value.clone());
     }
     let resource = ConfigResource::topic(&topic.name);
+    configs.extend(backup_configs(draft, &resource, &Configs::new(), &configs));
     if !configs.is_empty() {
         draft.options().configs.check(&resource, &configs)?;
     }

@@ -1,0 +1,8 @@
+//! The cluster's state beside its records, and what a restore or a switch of clusters does with it.
+
+pub mod lineage;
+mod table;
+mod topics;
+
+pub use table::{Fate, KINDS, StateKind, manual};
+pub use topics::StateTopic;

@@ -1,0 +1,140 @@
+//! Recognizes the ordinary topics in which services and applications keep their state. Apache Kafka's and Confluent's
+//! programs create them too, so only their names and configs show what they are.
+
+use types::Str;
+
+use crate::image::Configs;
+use crate::{ClusterImage, ConfigResource};
+
+const DISKLESS: &str = "diskless.enable";
+/// With one of these keys, the operator has chosen where the topic is stored.
+const STORAGE_KEYS: [&str; 3] = [DISKLESS, "remote.storage.enable", "remote.log.copy.disable"];
+
+/// A topic that holds state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StateTopic {
+    /// A Schema Registry's log.
+    Schemas,
+    /// The connectors of a Connect cluster.
+    ConnectConfigs,
+    /// The offsets of source connectors.
+    ConnectOffsets,
+    /// The changelog of a Streams store.
+    Changelog,
+    /// A repartition topic of Streams.
+    Repartition,
+    /// The dead letters of share groups.
+    DeadLetters,
+}
+
+fn is_true(configs: &Configs, key: &str) -> bool {
+    configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+impl StateTopic {
+    /// What a topic of this name usually is.
+    pub fn named(name: &str) -> Option<StateTopic> {
+        let has = |wanted: &[&str]| name.split(['-', '_', '.']).any(|word| wanted.contains(&word));
+        match name {
+            _ if name.ends_with("-changelog") => Some(StateTopic::Changelog),
+            _ if name.ends_with("-repartition") => Some(StateTopic::Repartition),
+            _ if has(&["connect"]) && has(&["config", "configs"]) => Some(StateTopic::ConnectConfigs),
+            _ if has(&["connect"]) && has(&["offset", "offsets"]) => Some(StateTopic::ConnectOffsets),
+            _ if has(&["schemas"]) => Some(StateTopic::Schemas),
+            _ => None,
+        }
+    }
+
+    /// What the topic with these own configs is.
+    pub fn of(name: &str, configs: &Configs) -> Option<StateTopic> {
+        if is_true(configs, "errors.deadletterqueue.group.enable") {
+            return Some(StateTopic::DeadLetters);
+        }
+        let is_compacted = configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+        StateTopic::named(name).filter(|kind| is_compacted || *kind == StateTopic::Repartition)
+    }
+
+    /// All such topics in a cluster, with their own configs.
+    pub fn all(image: &ClusterImage) -> impl Iterator<Item = (&Str, StateTopic, &Configs)> {
+        static NONE: Configs = Configs::new();
+        image.topic_names().filter_map(|name| {
+            let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&NONE, |it| &**it);
+            Some((name, StateTopic::of(name, configs)?, configs))
+        })
+    }
+
+    /// Whether a Streams application owns it.
+    pub fn is_of_streams(self) -> bool {
+        matches!(self, StateTopic::Changelog | StateTopic::Repartition)
+    }
+
+    /// What happens to applications if its records are lost.
+    pub fn effect_of_loss(self) -> &'static str {
+        match self {
+            StateTopic::Schemas => "records with the lost schemas cannot be decoded",
+            StateTopic::ConnectConfigs => "connectors must be created again",
+            StateTopic::ConnectOffsets => "source connectors read their input again",
+            StateTopic::Changelog => {
+                "the Streams application continues at its offsets without that state; `vltava \
+                 kafka-streams-application-reset` makes it rebuild the state from its input"
+            }
+            StateTopic::Repartition => "the Streams application skips the records that were waiting there",
+            StateTopic::DeadLetters => "the lost dead letters cannot be sent back",
+        }
+    }
+
+    /// The configs that put a topic into the backup, when it becomes a state topic or a replacement of all its configs
+    /// omits them. Streams topics can be large, so they stay as they are.
+    pub fn backup_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
+        let Some(kind) = StateTopic::of(name, configs).filter(|kind| !kind.is_of_streams()) else { return Vec::new() };
+        let is_due = StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
+        if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
+            return Vec::new();
+        }
+        // Neither writes nor reads wait for the store.
+        let mut added = vec![(DISKLESS, "true"), ("vltava.diskless.direct", "always"), ("local.retention.ms", "-2")];
+        if kind != StateTopic::DeadLetters && configs.get("cleanup.policy").is_some_and(|it| !it.contains("delete")) {
+            added.push(("retention.ms", "-1"));
+        }
+        added.retain(|(key, _)| !configs.contains_key(*key));
+        added.into_iter().map(|(key, value)| (Str::from_static(key), Str::from_static(value))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn configs(text: &str) -> Configs {
+        text.split_whitespace().filter_map(|it| it.split_once('=')).map(|(a, b)| (a.into(), b.into())).collect()
+    }
+
+    #[test]
+    fn usual_names_are_recognized() {
+        let compacted = configs("cleanup.policy=compact");
+        for (name, expected) in [
+            ("_schemas", Some(StateTopic::Schemas)),
+            ("my_connect_configs", Some(StateTopic::ConnectConfigs)),
+            ("docker-connect-offsets", Some(StateTopic::ConnectOffsets)),
+            ("schemas-app-counts-changelog", Some(StateTopic::Changelog)),
+            ("connection-configs", None),
+            ("connect-status", None),
+        ] {
+            assert_eq!(StateTopic::of(name, &compacted), expected, "{name}");
+        }
+        assert_eq!(StateTopic::of("schemas", &Configs::new()), None);
+    }
+
+    #[test]
+    fn backup_is_the_default_unless_the_operator_has_chosen() {
+        let is_added =
+            |name, present, new| !StateTopic::backup_configs(name, &configs(present), &configs(new)).is_empty();
+        let compact = "cleanup.policy=compact";
+        assert!(is_added("_schemas", "", compact));
+        assert!(is_added("dlq.jobs", "retention.ms=1", "retention.ms=1 errors.deadletterqueue.group.enable=true"));
+        assert!(is_added("_schemas", "cleanup.policy=compact diskless.enable=true", compact));
+        assert!(!is_added("_schemas", "", "cleanup.policy=compact diskless.enable=false"));
+        assert!(!is_added("_schemas", compact, "cleanup.policy=compact segment.ms=1"));
+        assert!(!is_added("app-counts-changelog", "", compact));
+    }
+}
