@@ -72,8 +72,8 @@ pub use offsets::{
 pub use options::GroupOptions;
 pub use record::{GroupRecord, Producer};
 pub use share::{
-    ShareAnswer, ShareAssignment, ShareCommand, ShareGroup, ShareHeartbeat, ShareMember, ShareOptions, ShareRecord,
-    StateChange, StateFailures, StateOrder,
+    CarriedOffsets, CarriedTopic, ShareAnswer, ShareAssignment, ShareCommand, ShareGroup, ShareHeartbeat, ShareMember,
+    ShareOptions, ShareRecord, StateChange, StateFailures, StateOrder,
 };
 pub use soft::Soft;
 pub use stored::{StoredGroup, StoredMember};

@@ -1,9 +1,14 @@
 //! What the mirrors need from the group coordinators on their broker.
 
-use groups::{Answer, Command, GroupCoordinator};
+use std::collections::BTreeMap;
+
+use groups::{Answer, Command, GroupCoordinator, ShareGroup};
 use machine::Ledger;
 use tasks::BoxFuture;
-use types::{ErrorCode, Str};
+use types::{ErrorCode, Offset, Str, Uuid};
+
+/// By topic id and partition.
+type StartOffsets = BTreeMap<(Uuid, i32), Offset>;
 
 /// Reads a coordinator's durable state and its soft state.
 pub type GroupReader<'a> = dyn FnMut(&GroupCoordinator, &<GroupCoordinator as Ledger>::Soft) + 'a;
@@ -18,6 +23,13 @@ pub trait LocalGroups: Send + Sync {
 
     /// Calls `read` if the group's coordinator is on this broker and loaded.
     fn read(&self, group: &str, partitions: usize, read: &mut GroupReader<'_>);
+
+    /// Reads a share group's start offsets from the share coordinators.
+    fn start_offsets<'a>(
+        &'a self,
+        id: &'a Str,
+        group: &'a ShareGroup,
+    ) -> BoxFuture<'a, Result<StartOffsets, ErrorCode>>;
 
     /// Submits a command to the group's coordinator at once. The future only waits for the response.
     fn submit(&self, group: &str, partitions: usize, command: Command)

@@ -31,6 +31,13 @@ pub(super) struct SourceGroups {
     pub(super) problems: Vec<Str>,
 }
 
+impl SourceGroups {
+    /// The number of groups that have offsets in the copied partitions.
+    pub(super) fn count(&self) -> usize {
+        self.groups.len() + self.shares.iter().filter(|it| !it.commits.is_empty()).count()
+    }
+}
+
 /// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an offset
 /// that an open transaction may still change is a problem.
 pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {

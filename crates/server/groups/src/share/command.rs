@@ -51,6 +51,8 @@ pub enum ShareCommand {
     AlterOffsets(BTreeMap<(Uuid, i32), Offset>),
     /// DeleteShareGroupOffsets (92) for these topics. `None` means all, which is the first step of DeleteGroups.
     DeleteOffsets(Option<BTreeSet<Uuid>>),
+    /// A mirror sets the start offsets that it has read at its source.
+    CarryOffsets(super::CarriedOffsets),
     /// The driver has carried out an order.
     OrderDone(Arc<StateOrder>, StateFailures),
 }
@@ -109,6 +111,7 @@ impl Turn<'_> {
             ShareCommand::Describe => self.share_draft(group_id).map(|draft| Some(ShareAnswer::Group(draft.group))),
             ShareCommand::AlterOffsets(offsets) => self.alter_share_offsets(ticket, group_id, offsets).map(|()| None),
             ShareCommand::DeleteOffsets(topics) => self.delete_share_offsets(ticket, group_id, topics).map(|()| None),
+            ShareCommand::CarryOffsets(topics) => self.carry_share_offsets(ticket, group_id, &topics).map(|()| None),
             ShareCommand::OrderDone(order, failures) => {
                 self.finish_order(&order, failures);
                 Ok(Some(ShareAnswer::Changed(StateFailures::new())))

@@ -63,6 +63,9 @@ pub(super) struct StateTopics {
     pub(super) deleting: BTreeSet<Uuid>,
     /// The name of each of those topics.
     pub(super) names: BTreeMap<Uuid, Str>,
+    /// The names of the last topics that were deleted while the group had state in them, oldest first.
+    pub(super) deleted: Vec<Str>,
+    pub(super) carried: super::CarriedOffsets,
 }
 
 impl StateTopics {
@@ -70,6 +73,7 @@ impl StateTopics {
         self.initializing.remove(id);
         self.initialized.remove(id);
         self.deleting.remove(id);
+        self.carried.remove(id);
         self.names.remove(id)
     }
 

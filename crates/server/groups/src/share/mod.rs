@@ -4,6 +4,7 @@
 //!  heartbeat.rs ─▶ epoch + 1 ─▶ assignor.rs ─▶ the member gets its target at once
 //!  state.rs     ─▶ an order to the driver: initialize or delete share state ─▶ its result
 //!  offsets.rs   ─▶ the same orders, for administrators
+//!  carried.rs   ─▶ the same orders, for a restore or a mirror
 //!  records ◀── turn.rs        record.rs, group.rs: the durable state
 //! ```
 //!
@@ -11,6 +12,7 @@
 //! revocation step.
 
 mod assignor;
+mod carried;
 mod command;
 mod group;
 mod heartbeat;
@@ -19,6 +21,7 @@ mod record;
 mod state;
 mod turn;
 
+pub use carried::{CarriedOffsets, CarriedTopic};
 pub use command::{ShareAnswer, ShareCommand, ShareHeartbeat, ShareOptions};
 pub use group::{ShareAssignment, ShareGroup, ShareMember};
 pub use record::ShareRecord;

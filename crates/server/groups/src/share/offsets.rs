@@ -61,7 +61,7 @@ impl Turn<'_> {
         Some(ErrorCode::None)
     }
 
-    fn check_idle(&self, draft: &Draft) -> Result<(), Refusal> {
+    pub(super) fn check_idle(&self, draft: &Draft) -> Result<(), Refusal> {
         if !draft.group.members.is_empty() {
             Err(Refusal::new(ErrorCode::NonEmptyGroup, "The group is not empty. Stop its members first."))
         } else if self.soft.pending_order(&draft.id).is_some() {

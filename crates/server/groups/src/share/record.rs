@@ -18,7 +18,9 @@ use records::{
     ShareGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 use types::{Str, TimestampMs, Uuid};
+use wire::tags::{CARRIED_OFFSETS_TAG, SHARE_DELETED_TOPICS_TAG};
 
+use super::carried;
 use super::group::{ShareAssignment, ShareGroup, ShareMember, StateTopics};
 use crate::Partitions;
 
@@ -87,7 +89,11 @@ impl Entry {
             // A topic can be in two of the lists.
             Entry::Topics(Some(it)) => {
                 let names = it.names.values().map(|name| TOPIC_BYTES + 2 * name.len());
-                of(&it.initializing) + of(&it.initialized) + names.sum::<usize>()
+                let deleted = it.deleted.iter().map(|name| TOPIC_BYTES + name.len());
+                of(&it.initializing)
+                    + of(&it.initialized)
+                    + names.chain(deleted).sum::<usize>()
+                    + carried::encoded_bytes(&it.carried)
             }
         }
     }
@@ -216,8 +222,13 @@ fn topics(value: TopicsValue) -> Arc<StateTopics> {
     let initialized = value.initialized_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
     let deleting = value.deleting_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
     let names = initializing.chain(initialized).chain(deleting).collect();
+    let field = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == CARRIED_OFFSETS_TAG);
+    let deleted = value.unknown_tags.as_slice().iter().filter(|(tag, _)| *tag == SHARE_DELETED_TOPICS_TAG);
+    let deleted = deleted.filter_map(|(_, bytes)| str::from_utf8(bytes).ok()).flat_map(|names| names.split(','));
     Arc::new(StateTopics {
         names,
+        deleted: deleted.map(Str::from).collect(),
+        carried: field.and_then(|(_, bytes)| carried::decode(bytes)).unwrap_or_default(),
         initializing: partitions!(value.initializing_topics),
         initialized: partitions!(value.initialized_topics),
         deleting: value.deleting_topics.iter().map(|it| it.topic_id).collect(),
@@ -227,10 +238,18 @@ fn topics(value: TopicsValue) -> Arc<StateTopics> {
 fn topics_value(topics: &StateTopics) -> Value {
     let name = |id: &Uuid| topics.names.get(id).cloned().unwrap_or_default();
     let deleting = |id: &Uuid| DeletingTopic { topic_id: *id, topic_name: name(id), ..Default::default() };
+    let mut unknown_tags = wire::UnknownTags::default();
+    if !topics.deleted.is_empty() {
+        let names: Vec<&str> = topics.deleted.iter().map(Str::as_str).collect();
+        unknown_tags.push(SHARE_DELETED_TOPICS_TAG, names.join(",").into());
+    }
+    if !topics.carried.is_empty() {
+        unknown_tags.push(CARRIED_OFFSETS_TAG, carried::encode(&topics.carried));
+    }
     Value::ShareGroupStatePartitionMetadata(TopicsValue {
         initializing_topics: listed!(topics.initializing, InitializingTopic, name),
         initialized_topics: listed!(topics.initialized, InitializedTopic, name),
         deleting_topics: topics.deleting.iter().map(deleting).collect(),
-        ..Default::default()
+        unknown_tags,
     })
 }

@@ -16,10 +16,12 @@ use super::turn::{Draft, LivingShare};
 use crate::consumer::Refusal;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
-use crate::{Answer, Soft};
+use crate::{Answer, Soft, TopicFacts};
 
 /// The backoff after the first failed order. It doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+/// The deleted topics whose names a group remembers.
+const MAX_DELETED_TOPICS: usize = 100;
 
 /// The partitions for which an order failed.
 pub type StateFailures = BTreeMap<(Uuid, i32), ErrorCode>;
@@ -78,9 +80,12 @@ impl Turn<'_> {
         }
         let state = draft.group.topics.clone();
         let subscribed = draft.group.subscribed_topics().into_iter().filter_map(|name| self.soft.topics.topic(name));
-        let all = subscribed.flat_map(|topic| (0..topic.partitions).map(move |number| (topic.id, number)));
-        let missing: BTreeMap<_, _> =
-            all.filter(|it| !state.is_initialized(it.0, it.1)).map(|it| (it, NO_OFFSET)).collect();
+        let mut missing = BTreeMap::new();
+        for topic in subscribed {
+            let numbers = (0..topic.partitions).filter(|&number| !state.is_initialized(topic.id, number));
+            missing.extend(numbers.map(|number| ((topic.id, number), state.initial_offset(&topic, number))));
+        }
+        missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
         let result = if !state.deleting.is_empty() {
             self.order_deletion(draft, &state.deleting, None)
         } else if !missing.is_empty() {
@@ -91,8 +96,8 @@ impl Turn<'_> {
             }
             Ok(())
         };
+        self.soft.note_assignment(group_id, result.is_ok());
         if result.is_err() {
-            self.soft.tally.targets_put_off += 1;
             self.retry_share_state(group_id);
         }
     }
@@ -104,11 +109,16 @@ impl Turn<'_> {
         ticket: Option<Ticket>,
     ) -> Result<(), Refusal> {
         draft.change_topics(|state| {
-            for &(id, number) in offsets.keys() {
-                if !state.is_initialized(id, number) {
-                    state.initializing.entry(id).or_default().insert(number);
-                    state.names.entry(id).or_insert_with(|| self.soft.topics.name(id).unwrap_or_default());
+            // The first order for a topic records all its partitions. That tells them from those that are added later.
+            for &(id, _) in offsets.keys() {
+                if state.names.contains_key(&id) {
+                    continue;
                 }
+                let name = self.soft.topics.name(id).unwrap_or_default();
+                let count = self.soft.topics.topic(&name).map_or(0, |topic| topic.partitions);
+                let ordered = offsets.range((id, 0)..=(id, i32::MAX)).map(|((_, number), _)| *number);
+                state.initializing.insert(id, (0..count).chain(ordered).collect());
+                state.names.insert(id, name);
             }
         });
         let changes = offsets.into_iter().map(|(partition, offset)| (partition, StateChange::Initialize(offset)));
@@ -131,6 +141,7 @@ impl Turn<'_> {
                     // The share coordinators remove the state of a deleted topic by themselves.
                     changes.extend((0..topic.partitions).map(|number| ((id, number), StateChange::Delete)));
                     state.deleting.insert(id);
+                    state.deleted.retain(|name| *name != topic.name);
                     state.names.insert(id, topic.name);
                 }
             }
@@ -199,13 +210,31 @@ impl Turn<'_> {
         let Ok(mut draft) = self.share_draft(group_id) else { return };
         let before = draft.group.topics.clone();
         let deleted = before.names.keys().filter(|&&id| self.soft.topics.name(id).is_none());
-        draft.change_topics(|state| deleted.for_each(|id| drop(state.remove(id))));
+        draft.change_topics(|state| deleted.for_each(|id| state.note_deleted(id)));
         // After a failure, the next cleanup finds the group again.
         let _ = self.commit_share(draft, false);
     }
 }
 
 impl StateTopics {
+    /// Where the group starts in a partition. `share.auto.offset.reset` applies only to those that a topic had when the
+    /// group first subscribed. All records of an added partition or a recreated topic are newer than that choice.
+    fn initial_offset(&self, topic: &TopicFacts, number: i32) -> Offset {
+        let is_recreated = self.deleted.contains(&topic.name)
+            || self.names.iter().any(|(id, name)| *name == topic.name && *id != topic.id);
+        let is_original = self.initializing.get(&topic.id).is_some_and(|numbers| numbers.contains(&number));
+        let is_new = is_recreated || (self.names.contains_key(&topic.id) && !is_original);
+        self.first_offset(topic.id, number).max(if is_new { 0 } else { NO_OFFSET })
+    }
+
+    fn note_deleted(&mut self, id: &Uuid) {
+        let was_read = !self.deleting.contains(id);
+        let Some(name) = self.remove(id).filter(|name| was_read && !name.is_empty()) else { return };
+        self.deleted.retain(|it| *it != name);
+        self.deleted.push(name);
+        self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED_TOPICS));
+    }
+
     fn record_result(&mut self, order: &StateOrder, failures: &StateFailures) {
         let failed_topics: BTreeSet<Uuid> = failures.keys().map(|(id, _)| *id).collect();
         for (&(id, number), change) in order.changes.iter().filter(|(it, _)| !failures.contains_key(*it)) {
@@ -213,7 +242,8 @@ impl StateTopics {
                 if !failed_topics.contains(&id) {
                     self.remove(&id);
                 }
-            } else if self.initializing.get_mut(&id).is_some_and(|numbers| numbers.remove(&number)) {
+            } else if self.names.contains_key(&id) {
+                self.initializing.entry(id).or_default().remove(&number);
                 self.initialized.entry(id).or_default().insert(number);
             }
         }

@@ -13,7 +13,7 @@ use crate::timers::Timer;
 use crate::{EventKind, GroupRecord, RebalanceReason, Topics};
 
 /// The epoch of a new group, as in Kafka. The first assignment has the next one.
-const INITIAL_EPOCH: i32 = 1;
+pub(super) const INITIAL_EPOCH: i32 = 1;
 
 /// The in-memory state of a group that has members or an unfinished change of share state.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ impl Turn<'_> {
     /// Starts the timers of a group that was loaded from the log.
     pub(crate) fn resume_share(&mut self, group_id: &Str, group: &ShareGroup) {
         group.members.keys().for_each(|member_id| self.restart_share_session(group_id, member_id));
-        if !group.members.is_empty() || !group.topics.deleting.is_empty() {
+        if !group.members.is_empty() || !group.topics.deleting.is_empty() || group.topics.arriving().next().is_some() {
             self.recheck_share(group_id);
         }
     }

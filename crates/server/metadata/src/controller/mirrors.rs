@@ -12,7 +12,7 @@ use super::create_topics::{self, MAX_PARTITIONS_PER_REQUEST, NewTopic};
 use super::draft::Draft;
 use super::random::Random;
 use crate::Refusal;
-use crate::image::mirror::{acls_resource, key, settings_resource, topic_resource};
+use crate::image::mirror::{acls_resource, group_resource, key, settings_resource, topic_resource};
 use crate::image::{ConfigResource, Partition};
 
 pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
@@ -39,8 +39,13 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
         update_topic(draft, topic, &mut left, &mut random)
             .map_err(|error| Refusal::new(error.code, format!("topic {}: {}", topic.name, error.message)))?;
     }
+    for group in &update.groups {
+        update_group(draft, &update.mirror, group)?;
+    }
     update_acls(draft, update, &mut random)?;
     if update.new_version == 0 {
+        let groups: Vec<Str> = draft.image().mirrored_groups(&update.mirror).map(|(id, _)| id.into()).collect();
+        groups.iter().for_each(|id| clear(draft, &group_resource(&update.mirror, id)));
         clear(draft, &acls_resource(&update.mirror));
         clear(draft, &resource);
     }
@@ -91,6 +96,19 @@ fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: 
         draft.push(MetadataRecord::Partition(raised.to_record(local.id, *number, version)));
     }
     Ok(())
+}
+
+/// Changes a group's configs, and what the mirror stores about the group.
+fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update::Group) -> Result<(), Refusal> {
+    let (configs, entries): (Vec<_>, Vec<_>) = group.changes.iter().partition(|it| it.is_config);
+    for entry in entries {
+        set(draft, &group_resource(mirror, &group.group_id), &entry.name, entry.value.clone())?;
+    }
+    if configs.is_empty() {
+        return Ok(());
+    }
+    let changes = configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+    alter_configs::change(draft, &ConfigResource::group(group.group_id.clone()), changes)
 }
 
 fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random) -> Result<(), Refusal> {

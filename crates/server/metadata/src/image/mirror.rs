@@ -173,6 +173,11 @@ pub fn acls_resource(mirror: &str) -> ConfigResource {
     ConfigResource { kind: RESOURCE_TYPE, name: format!("acls:{mirror}").into() }
 }
 
+/// The resource with what a mirror stores about a group of its source.
+pub fn group_resource(mirror: &str, group: &str) -> ConfigResource {
+    ConfigResource { kind: RESOURCE_TYPE, name: format!("group:{mirror}:{group}").into() }
+}
+
 /// The resource with a topic's state.
 pub fn topic_resource(topic: &str) -> ConfigResource {
     ConfigResource { kind: RESOURCE_TYPE, name: topic.into() }
@@ -183,6 +188,15 @@ impl ClusterImage {
     pub fn mirrors(&self) -> impl Iterator<Item = (&str, &Arc<Configs>)> {
         self.configs.iter_from(&settings_resource("")).map_while(|(resource, settings)| {
             Some((resource.name.strip_prefix(MIRROR_PREFIX).filter(|_| resource.kind == RESOURCE_TYPE)?, settings))
+        })
+    }
+
+    /// The ids of the groups about which a mirror stores something, with that state.
+    pub fn mirrored_groups(&self, mirror: &str) -> impl Iterator<Item = (&str, &Arc<Configs>)> {
+        let first = group_resource(mirror, "");
+        let resources = self.configs.iter_from(&group_resource(mirror, ""));
+        resources.map_while(move |(resource, stored)| {
+            Some((resource.name.strip_prefix(first.name.as_str()).filter(|_| resource.kind == RESOURCE_TYPE)?, stored))
         })
     }
 

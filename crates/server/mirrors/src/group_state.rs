@@ -1,0 +1,269 @@
+//! What a group's application needs beside its offsets. Its configs are copied; a value that an operator has changed
+//! here is kept. What cannot be copied is stored, so that a failover can name it without the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::Scope;
+use metadata::ConfigResource;
+use metadata::image::mirror::{group_resource, key};
+use metadata::image::{Configs, ResourceType};
+use metadata::state::StateTopic;
+use types::{ErrorCode, Str};
+use wire::mirror_update::{Change, Group};
+use wire::{Api, DescribeConfigsRequest, ListConfigResourcesRequest, MirrorUpdate, describe_configs_request};
+
+use super::share_groups::{CARRY, CARRY_FINAL};
+use super::source::{self, Source};
+use super::source_groups::SourceGroups;
+use super::view::View;
+use super::{Mirrors, Result};
+
+/// The keys of a group's stored state: the topics that are not selected, why configs are missing, and the first such key.
+pub(super) const OMITTED_TOPICS: &str = "omitted.topics";
+pub(super) const CONFIG_ERROR: &str = "config-error";
+pub(super) const REJECTED_KEY: &str = "rejected.key";
+
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const GROUPS_AT_ONCE: usize = 200;
+/// The groups whose configs are copied.
+const MAX_GROUPS: usize = 10_000;
+/// The omitted topics that are stored for one group.
+const MAX_OMITTED: usize = 50;
+
+/// The configs that are set at the source, or why they cannot be read.
+type SourceConfigs = BTreeMap<Str, std::result::Result<Configs, Str>>;
+
+impl Mirrors {
+    /// Copies the share groups' offsets and all groups' configs. With `is_full`, it also looks for the configs of groups
+    /// that are no share groups. Returns the problems.
+    pub(super) async fn follow_group_state(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        found: &SourceGroups,
+        is_full: bool,
+    ) -> Result<Vec<Str>> {
+        let offsets = self.copy_share_offsets(view, CARRY, &found.shares).await.map(|it| it.problems);
+        let configs = self.copy_group_configs(source, view, found, is_full).await;
+        let mut problems = Vec::new();
+        for result in [offsets, configs] {
+            match result {
+                Ok(more) => problems.extend(more),
+                Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
+                Err(error) => problems.push(error.message),
+            }
+        }
+        Ok(problems)
+    }
+
+    /// The same for a promotion, which waits for the source's share groups.
+    pub(super) async fn finish_group_state(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        found: &SourceGroups,
+        response: &mut wire::MirrorResponse,
+    ) -> Result<()> {
+        for id in found.shares.iter().filter(|it| it.is_active && !it.commits.is_empty()).map(|it| &it.group_id) {
+            let blocker = format!("share group {id} has members at the source: stop them, or add it to groups.exclude");
+            response.blockers.push(blocker.into());
+        }
+        if response.blockers.is_empty() {
+            response.blockers.extend(self.copy_group_configs(source, view, found, true).await?);
+            let copied = self.copy_share_offsets(view, CARRY_FINAL, &found.shares).await?;
+            response.notes.extend(copied.notes);
+            response.blockers.extend(copied.problems);
+        }
+        Ok(())
+    }
+
+    async fn copy_group_configs(
+        &self,
+        source: &mut Source,
+        view: &mut View,
+        found: &SourceGroups,
+        is_full: bool,
+    ) -> Result<Vec<Str>> {
+        let known: BTreeSet<Str> = view.image.mirrored_groups(&view.name).map(|(id, _)| id.into()).collect();
+        let has_configs = |id: &&Str| stored(view, id).keys().any(|name| name != OMITTED_TOPICS);
+        let mut ids: BTreeSet<Str> = known.iter().filter(has_configs).cloned().collect();
+        ids.extend(found.shares.iter().map(|it| it.group_id.clone()));
+        if is_full {
+            ids.extend(list_configured(source).await?);
+        }
+        ids.retain(|id| source.settings.selects_group(id));
+        let mut problems = Vec::new();
+        if ids.len() > MAX_GROUPS {
+            problems.push(format!("over {MAX_GROUPS} groups have configs: add some to groups.exclude").into());
+        }
+        let configs = read_configs(source, &Vec::from_iter(ids.into_iter().take(MAX_GROUPS))).await?;
+        let omitted = omitted_topics(source, view, found, &configs).await?;
+        let mut updates = Vec::new();
+        for id in known.iter().chain(configs.keys()).chain(omitted.keys()).collect::<BTreeSet<_>>() {
+            let stored = stored(view, id);
+            let mut changes = Vec::new();
+            if !source.settings.selects_group(id) {
+                changes.extend(stored.keys().map(|name| entry(name, None)));
+            } else {
+                changes.extend(configs.get(id).into_iter().flat_map(|it| config_changes(view, id, it)));
+                // While the group's offsets cannot be read, what is known of it stays.
+                let is_gone = found.problems.is_empty() && !found.listed.contains(id);
+                if omitted.contains_key(id) || is_gone {
+                    changes.push(entry(OMITTED_TOPICS, omitted.get(id).filter(|it| !it.is_empty()).cloned()));
+                }
+            }
+            changes.retain(|it| it.is_config || stored.get(&it.name) != it.value.as_ref());
+            if !changes.is_empty() {
+                updates.push(Group { group_id: id.clone(), changes, ..Group::default() });
+            }
+        }
+        for groups in updates.chunks(GROUPS_AT_ONCE) {
+            if self.update_groups(view, groups.to_vec()).await?.is_some() {
+                for group in groups {
+                    self.update_by_key(view, group).await?;
+                }
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Returns the controller's reason if it rejects a config.
+    async fn update_groups(&self, view: &mut View, groups: Vec<Group>) -> Result<Option<Str>> {
+        match self.update(view, MirrorUpdate { groups, ..MirrorUpdate::default() }).await {
+            Err(error) if matches!(error.code, ErrorCode::InvalidConfig | ErrorCode::InvalidRequest) => {
+                Ok(Some(error.message))
+            }
+            result => result.map(|()| None),
+        }
+    }
+
+    /// One value that this cluster's limits reject must not keep the others out.
+    async fn update_by_key(&self, view: &mut View, group: &Group) -> Result<()> {
+        let with = |changes: Vec<Change>| vec![Group { changes, ..group.clone() }];
+        let mut rest: Vec<Change> = group.changes.iter().filter(|it| !it.is_config).cloned().collect();
+        for config in group.changes.iter().filter(|it| it.is_config) {
+            let name = format!("{}{}", key::COPIED_PREFIX, config.name);
+            let mut changes: Vec<Change> = rest.extract_if(.., |it| it.name == name.as_str()).collect();
+            changes.push(config.clone());
+            if let Some(reason) = self.update_groups(view, with(changes)).await? {
+                rest.retain(|it| it.name != CONFIG_ERROR && it.name != REJECTED_KEY);
+                rest.extend([entry(CONFIG_ERROR, Some(reason)), entry(REJECTED_KEY, Some(config.name.clone()))]);
+            }
+        }
+        let stored = stored(view, &group.group_id);
+        rest.retain(|it| stored.get(&it.name) != it.value.as_ref());
+        if !rest.is_empty() {
+            self.update_groups(view, with(rest)).await?;
+        }
+        Ok(())
+    }
+}
+
+fn stored(view: &View, id: &str) -> std::sync::Arc<Configs> {
+    view.image.configs_of(&group_resource(&view.name, id)).cloned().unwrap_or_default()
+}
+
+fn entry(name: &str, value: Option<Str>) -> Change {
+    Change { name: name.into(), value, ..Change::default() }
+}
+
+/// What has changed at the source since the last copy.
+fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs, Str>) -> Vec<Change> {
+    let own = view.image.configs_of(&ConfigResource::group(id.clone())).cloned().unwrap_or_default();
+    let stored = stored(view, id);
+    let at_source = match at_source {
+        Ok(configs) => configs,
+        Err(reason) => {
+            // Configs that the operator has set by hand stand in for the source's.
+            let is_set_here =
+                own.iter().any(|(name, it)| stored.get(&*format!("{}{name}", key::COPIED_PREFIX)) != Some(it));
+            return vec![entry(CONFIG_ERROR, (!is_set_here).then(|| reason.clone())), entry(REJECTED_KEY, None)];
+        }
+    };
+    let seen: BTreeMap<&str, &Str> =
+        stored.iter().filter_map(|(name, it)| Some((name.strip_prefix(key::COPIED_PREFIX)?, it))).collect();
+    let mut changes = vec![entry(CONFIG_ERROR, None), entry(REJECTED_KEY, None)];
+    for name in at_source.keys().map(Str::as_str).chain(seen.keys().copied()).collect::<BTreeSet<_>>() {
+        let new = at_source.get(name);
+        let old = seen.get(name).copied();
+        if new == old {
+            continue;
+        }
+        changes.push(entry(&format!("{}{name}", key::COPIED_PREFIX), new.cloned()));
+        // The first copy also replaces what this cluster had before the mirror, as on the way back.
+        if stored.keys().all(|name| name == OMITTED_TOPICS) || own.get(name) == old {
+            changes.push(Change { is_config: true, ..entry(name, new.cloned()) });
+        }
+    }
+    changes
+}
+
+/// The groups that have configs. A source before Kafka 4.1, or one that denies the request, returns none.
+async fn list_configured(source: &mut Source) -> Result<Vec<Str>> {
+    let address = source.any.clone();
+    let connection = source.connect(&address).await?;
+    let is_supported = connection.version(Api::ListConfigResources).is_ok_and(|version| version >= 1);
+    source.release(&address, connection);
+    if !is_supported {
+        return Ok(Vec::new());
+    }
+    let request = ListConfigResourcesRequest { resource_types: vec![ResourceType::GROUP.0], ..Default::default() };
+    let listed = source.ask(&address, &request).await?.config_resources;
+    Ok(listed.iter().map(|it| it.resource_name.detached()).collect())
+}
+
+async fn read_configs(source: &mut Source, ids: &[Str]) -> Result<SourceConfigs> {
+    let mut found = SourceConfigs::new();
+    for ids in ids.chunks(GROUPS_AT_ONCE) {
+        let resources = ids.iter().map(|id| describe_configs_request::Resource {
+            resource_type: ResourceType::GROUP.0,
+            resource_name: id.clone(),
+            configuration_keys: None,
+            ..Default::default()
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        for result in source.ask(&source.any.clone(), &request).await?.results {
+            // Other versions and vendors have keys that mean nothing here.
+            let set = result.configs.iter().filter(|it| {
+                it.config_source == config::Source::Group.code() && config::find(Scope::Group, &it.name).is_some()
+            });
+            let configs = set.filter_map(|it| Some((it.name.detached(), it.value.as_ref()?.detached()))).collect();
+            let checked = source::check(result.error_code, "DescribeConfigs on the group");
+            found.insert(result.resource_name.detached(), checked.map(|()| configs).map_err(|error| error.message));
+        }
+    }
+    Ok(found)
+}
+
+/// For each group with offsets in the mirror, the topics with its application's state that the mirror does not select,
+/// separated by commas.
+async fn omitted_topics(
+    source: &mut Source,
+    view: &View,
+    found: &SourceGroups,
+    configs: &SourceConfigs,
+) -> Result<BTreeMap<Str, Str>> {
+    let groups: Vec<&Str> =
+        found.groups.iter().chain(&found.shares).filter(|it| !it.commits.is_empty()).map(|it| &it.group_id).collect();
+    let has_patterns = ["topics.include", "topics.exclude"].iter().any(|name| view.stored.contains_key(*name));
+    let mut left_out = Vec::new();
+    if has_patterns && !groups.is_empty() {
+        left_out.extend(source.metadata(None).await?.into_keys());
+        left_out.retain(|name| !view.topics.contains_key(name) && !source.settings.selects_topic(name));
+    }
+    let state_topics: Vec<(&Str, StateTopic)> =
+        left_out.iter().filter_map(|name| Some((name, StateTopic::named(name)?))).collect();
+    let mut omitted = BTreeMap::new();
+    for id in groups {
+        let needed = state_topics.iter().filter(|(name, kind)| match kind {
+            StateTopic::ConnectConfigs | StateTopic::ConnectOffsets => id.starts_with("connect-"),
+            _ => kind.is_of_streams() && name.strip_prefix(id.as_str()).is_some_and(|rest| rest.starts_with('-')),
+        });
+        let dead_letters = configs.get(id).and_then(|it| it.as_ref().ok()?.get(DEAD_LETTER_TOPIC));
+        let dead_letters = dead_letters.filter(|name| left_out.binary_search(*name).is_ok());
+        let names: Vec<&str> =
+            dead_letters.into_iter().chain(needed.map(|it| it.0)).map(Str::as_str).take(MAX_OMITTED).collect();
+        omitted.insert(id.clone(), names.join(",").into());
+    }
+    Ok(omitted)
+}

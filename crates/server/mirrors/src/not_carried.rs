@@ -1,0 +1,91 @@
+//! Names the applications' state that a mirror does not carry: as conditions beforehand, and in the notes of a switch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use conditions::Condition;
+use conditions::table::state::{GROUP_CONFIGS_NOT_MIRRORED, STATE_NOT_MIRRORED};
+use config::Scope;
+use metadata::ConfigResource;
+use metadata::state::StateTopic;
+use types::Str;
+
+use super::Mirrors;
+use super::group_state::{CONFIG_ERROR, OMITTED_TOPICS, REJECTED_KEY};
+use super::patterns::Patterns;
+use super::view::{LocalTopic, STOPPED, View};
+
+/// Keeps the conditions of one mirror raised at its coordinator.
+pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
+    let raiser = mirrors.parts.logs.conditions.raiser();
+    loop {
+        let changed = mirrors.next_image();
+        let image = mirrors.image();
+        let has_groups = mirrors.is_coordinator(&image) && image.mirrored_groups(&name).next().is_some();
+        let view = has_groups.then(|| View::of(image, &name)).filter(|view| view.state() != STOPPED);
+        raiser.set(view.map(|view| conditions(&view)).unwrap_or_default());
+        changed.await;
+    }
+}
+
+/// The omitted topics, each with a group that needs it.
+fn omitted(view: &View) -> BTreeMap<&str, &str> {
+    let mut topics = BTreeMap::new();
+    for (id, stored) in view.image.mirrored_groups(&view.name) {
+        topics.extend(stored.get(OMITTED_TOPICS).into_iter().flat_map(|it| it.split(',')).map(|name| (name, id)));
+    }
+    topics.retain(|name, _| !view.topics.contains_key(*name));
+    topics
+}
+
+fn effect(topic: &str) -> &'static str {
+    StateTopic::named(topic).unwrap_or(StateTopic::DeadLetters).effect_of_loss()
+}
+
+fn conditions(view: &View) -> Vec<Condition> {
+    let excluded = view.stored.get("topics.exclude").and_then(|list| Patterns::parse("topics.exclude", list).ok());
+    let mut topics = omitted(view);
+    topics.retain(|name, _| excluded.as_ref().is_none_or(|patterns| !patterns.matches(name)));
+    let mut all = Vec::new();
+    for (name, id) in topics {
+        let pattern = super::patterns::literal(name);
+        let cause = format!("group {id} needs it, so after a switch {}", effect(name));
+        all.push(STATE_NOT_MIRRORED.because(cause).mirror(&view.name).topic(name).with("pattern", pattern));
+    }
+    for (id, stored) in view.image.mirrored_groups(&view.name) {
+        let Some(error) = stored.get(CONFIG_ERROR) else { continue };
+        let setting = match stored.get(REJECTED_KEY).and_then(|name| config::find(Scope::Group, name)) {
+            Some(key) => format!("{}={}", key.name, key.default_text().unwrap_or_default()),
+            None => "share.auto.offset.reset=earliest".to_owned(),
+        };
+        all.push(GROUP_CONFIGS_NOT_MIRRORED.because(error).mirror(&view.name).group(id).with("setting", setting));
+    }
+    all
+}
+
+/// The notes for a switch of these topics.
+pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec<Str> {
+    let mut notes = Vec::new();
+    for (name, id) in omitted(view) {
+        notes.push(format!("not carried: topic {name} of group {id}: {}", effect(name)));
+    }
+    for (id, stored) in view.image.mirrored_groups(&view.name) {
+        let note = |error| format!("not carried: configs of group {id}, so this cluster's apply: {error}");
+        notes.extend(stored.get(CONFIG_ERROR).map(note));
+    }
+    for name in topics.iter().map(|it| &it.image.name).filter(|_| !is_planned) {
+        let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
+        let effect = match StateTopic::of(name, &configs) {
+            Some(StateTopic::Schemas) => "a schema that was not copied yet is lost, and new schemas skip its id",
+            Some(StateTopic::Changelog) => {
+                "the Streams state can be older or newer than the group's offsets, even with exactly-once"
+            }
+            Some(StateTopic::ConnectOffsets) => {
+                "source connectors can repeat records, or skip those that were not copied yet"
+            }
+            _ => continue,
+        };
+        notes.push(format!("{name}: {effect}"));
+    }
+    notes.into_iter().map(Str::from).collect()
+}

@@ -1,0 +1,195 @@
+//! Copies the start offsets of share groups. Records that were finished beyond a start offset are delivered again.
+//!
+//! The mirror's coordinator reads them at the source and limits them to the copied records. Each group's coordinator
+//! compares them with its own and with its last copy, and takes them unless the group has moved to this cluster.
+
+use std::collections::BTreeMap;
+
+use groups::{Answer, CarriedOffsets, Command, ShareAnswer, ShareCommand};
+use replicas::peers::Address;
+use types::{CONSUMER_OFFSETS, ErrorCode, Offset, SHARE_GROUP_STATE, Str};
+use wire::describe_share_group_offsets_response::Group as Described;
+use wire::mirror_task::{Commit, Group};
+use wire::{DescribeShareGroupOffsetsRequest, MirrorReport, MirrorTask, describe_share_group_offsets_request};
+
+use super::gather::Gathered;
+use super::source::{self, Source};
+use super::source_groups::{GROUP_RIGHT, SourceGroups, commit};
+use super::view::{REWOUND_MS, View, of_topics};
+use super::{Key, Mirrors, Result};
+
+/// The task that takes the source's start offsets.
+pub(super) const CARRY: &str = "carry-share-offsets";
+/// The same for a promotion. It reports the offsets that are not taken.
+pub(super) const CARRY_FINAL: &str = "carry-share-offsets-final";
+const GROUPS_AT_ONCE: usize = 50;
+
+/// Adds the start offsets to the share groups that this broker of the source has listed.
+pub(super) async fn read(
+    source: &mut Source,
+    address: &Address,
+    listed: Vec<Group>,
+    ends: &BTreeMap<Key, Offset>,
+    found: &mut SourceGroups,
+) -> Result<()> {
+    for groups in listed.chunks(GROUPS_AT_ONCE) {
+        let asked = groups.iter().map(|it| describe_share_group_offsets_request::Group {
+            group_id: it.group_id.clone(),
+            topics: None,
+            ..Default::default()
+        });
+        let request = DescribeShareGroupOffsetsRequest { groups: asked.collect(), ..Default::default() };
+        let response = source.ask(address, &request).await.map_err(|error| match error.code {
+            ErrorCode::UnsupportedVersion => super::invalid(format!(
+                "the source does not report the offsets of share group {}: add it to groups.exclude",
+                groups[0].group_id
+            )),
+            _ => error,
+        })?;
+        for group in groups {
+            let described = response.groups.iter().find(|it| it.group_id == group.group_id);
+            let described = described.ok_or_else(|| super::unavailable("the source did not return its offsets"));
+            match described.and_then(|it| start_offsets(it, ends)) {
+                Ok(commits) => found.shares.push(Group { commits, ..group.clone() }),
+                Err(error) => found.problems.push(format!("group {}: {}", group.group_id, error.message).into()),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
+    source::check(group.error_code, GROUP_RIGHT)?;
+    let mut commits = Vec::new();
+    for topic in &group.topics {
+        for it in &topic.partitions {
+            let Some((key, end)) = ends.get_key_value(&(topic.topic_name.clone(), it.partition_index)) else {
+                continue;
+            };
+            source::check(it.error_code, "Describe on the topic")?;
+            if it.start_offset >= 0 {
+                commits.push(commit(key, it.start_offset.min(*end), &Str::EMPTY));
+            }
+        }
+    }
+    Ok(commits)
+}
+
+/// Whether the source's start offset replaces the own one. `copied` is the offset that was taken last.
+fn takes(source: Offset, is_active_at_source: bool, own: Option<Offset>, copied: Option<Offset>) -> bool {
+    match own.zip(copied) {
+        // An offset from before the mirror, or one that `latest` has chosen, may be beyond the backlog.
+        None => true,
+        Some((own, copied)) if own == copied => source != own,
+        // A consumer or an operator has changed it here. That holds unless the source is still in use.
+        Some((own, copied)) => (is_active_at_source && source != own) || (source != copied && source >= own),
+    }
+}
+
+impl Mirrors {
+    /// Sends the source's start offsets to the groups' coordinators.
+    pub(super) async fn copy_share_offsets(
+        &self,
+        view: &mut View,
+        kind: &'static str,
+        shares: &[Group],
+    ) -> Result<Gathered> {
+        let groups: Vec<Group> = shares.iter().filter(|it| !it.commits.is_empty()).cloned().collect();
+        if !groups.is_empty() && view.image.topic(SHARE_GROUP_STATE).is_none() {
+            self.update(view, of_topics(vec![super::offsets::internal_topic(&self.parts.share_state_topic)])).await?;
+        }
+        self.copy_offsets(view, kind, &[], groups).await
+    }
+
+    /// Does the task at the coordinator of its groups.
+    pub(super) async fn carry_share_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let mut report = MirrorReport::default();
+        let carried: Vec<_> = task.groups.iter().map(|group| self.carry(task, group)).collect();
+        for (group, result) in task.groups.iter().zip(tasks::join_all(carried).await) {
+            let id = &group.group_id;
+            match result {
+                Ok(Some(topic)) if task.kind == CARRY_FINAL => report.notes.push(
+                    format!(
+                        "share group {id} has other start offsets in {topic} here than at the source, and keeps them"
+                    )
+                    .into(),
+                ),
+                Ok(_) => {}
+                Err(ErrorCode::NonEmptyGroup) => report.problems.push(
+                    format!("share group {id} has members here, so its start offsets cannot be copied: stop them")
+                        .into(),
+                ),
+                Err(ErrorCode::GroupIdNotFound) => report.problems.push(
+                    format!("share group {id} is a group of another type here: delete it, or add it to groups.exclude")
+                        .into(),
+                ),
+                Err(code) => {
+                    report.problems.push(format!("cannot copy the offsets of share group {id}: {code}").into())
+                }
+            }
+        }
+        Ok(report)
+    }
+
+    /// Returns a topic in which the group keeps another offset than the source's.
+    async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Option<Str>, ErrorCode> {
+        let id = &source.group_id;
+        let image = self.image();
+        let coordinators = image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
+        let mut local = None;
+        self.parts.groups.read(id, coordinators, &mut |ledger, _| {
+            local = Some(ledger.share_group(id).cloned().unwrap_or_default());
+        });
+        let local = local.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
+        let mut taken = CarriedOffsets::new();
+        let mut kept = None;
+        for it in &source.commits {
+            let Some((topic_id, stored)) = image.topic_id(&it.topic).zip(image.read_only_topic(&it.topic)) else {
+                continue;
+            };
+            let generation = stored.number(REWOUND_MS);
+            let own = own_offsets.get(&(topic_id, it.partition)).copied();
+            let copied = local.carried_offset(topic_id, it.partition, generation);
+            // Members here are an obstacle only if they could skip records, or repeat them after a promotion.
+            let is_due = local.members.is_empty()
+                || (copied.is_none() && own != Some(it.offset))
+                || (task.kind == CARRY_FINAL && own < Some(it.offset));
+            if is_due && takes(it.offset, source.is_active, own, copied) {
+                let topic = taken.entry(topic_id).or_default();
+                topic.generation = generation;
+                topic.offsets.insert(it.partition, it.offset);
+            } else if own != Some(it.offset) {
+                kept = Some(it.topic.clone());
+            }
+        }
+        if taken.is_empty() {
+            return Ok(kept);
+        }
+        // A switch may have begun during the read.
+        self.check_current(task).map_err(|error| error.code)?;
+        let command = Command::Share(id.detached(), ShareCommand::CarryOffsets(taken));
+        match self.parts.groups.submit(id, coordinators, command)?.await {
+            Answer::Share(ShareAnswer::Changed(failures)) => failures.into_values().next().map_or(Ok(kept), Err),
+            Answer::Share(ShareAnswer::Error(code, _)) | Answer::Done(code) => Err(code),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::takes;
+
+    #[test]
+    fn copy_follows_the_source_until_the_group_has_moved() {
+        assert!(takes(10, false, Some(90), None), "an offset from before the mirror");
+        assert!(takes(20, false, Some(10), Some(10)) && takes(0, false, Some(10), Some(10)));
+        assert!(!takes(10, true, Some(10), Some(10)), "nothing has changed");
+        assert!(!takes(10, false, Some(50), Some(10)), "the group has consumed here");
+        assert!(!takes(10, false, Some(0), Some(10)), "an operator has reset it here");
+        assert!(takes(10, true, Some(50), Some(10)), "a test consumer here must not drop the source's backlog");
+        assert!(takes(60, false, Some(50), Some(10)));
+    }
+}
