@@ -42,6 +42,10 @@ impl Version {
     }
 }
 
+/// Precedes the id of a restore or a failover, in the name of a context that holds only the id above which all contexts
+/// continue.
+pub(crate) const LOSS_CONTEXT_PREFIX: &str = ".__vltava_loss_";
+
 /// A version as a request names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Selector {
@@ -314,6 +318,18 @@ impl State {
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
         self.contexts.get(context).map_or(0, |it| it.highest_id)
+    }
+
+    /// The highest id of each context that can have schemas.
+    pub(crate) fn highest_ids(&self) -> impl Iterator<Item = (&str, i32)> {
+        let contexts = self.contexts.iter().filter(|(name, _)| !name.starts_with(LOSS_CONTEXT_PREFIX));
+        contexts.map(|(name, it)| (name.as_str(), it.highest_id))
+    }
+
+    /// The id up to which a restore or a failover may have lost schemas. The limit leaves ids for new ones.
+    pub(crate) fn id_floor(&self) -> i32 {
+        let losses = self.contexts.iter().filter(|(name, _)| name.starts_with(LOSS_CONTEXT_PREFIX));
+        losses.map(|(_, it)| it.recorded_id).max().unwrap_or(0).min(i32::MAX / 2)
     }
 
     pub(crate) fn own_config(&self, scope: &str) -> Option<&Config> {

@@ -119,7 +119,7 @@ fn assigned_numbers(
             Code::InvalidSchema.with(format!("The next version is {next}; other numbers need the mode IMPORT."))
         );
     }
-    Ok((known.map_or_else(|| successor(state.highest_id(context), "id"), Ok)?, next))
+    Ok((known.map_or_else(|| successor(state.highest_id(context).max(state.id_floor()), "id"), Ok)?, next))
 }
 
 /// The id and the version that an import names. Neither may belong to another schema.
