@@ -1,0 +1,1 @@
+"""One application through a restore and switches of clusters."""
