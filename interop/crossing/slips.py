@@ -28,7 +28,14 @@ def recreate_source_topic(rig: Rig, chance: random.Random) -> Mistake | None:
     if not topic:
         return None
     topic.recreate()
-    return Mistake((MIRROR, topic.name, "recreated"), lambda: rig.during_recreation(topic), "vltava topics delete")
+
+    @contextmanager
+    def copy_again() -> Iterator[None]:
+        with rig.during_recreation(topic):
+            yield
+            topic.configure_copy()
+
+    return Mistake((MIRROR, topic.name, "recreated"), copy_again, "vltava topics delete")
 
 
 def delete_waiting_jobs(rig: Rig, chance: random.Random) -> Mistake | None:
@@ -77,7 +84,7 @@ def misconfigure_connector(rig: Rig, _: random.Random) -> Mistake:
         sink.configure({})
         yield
 
-    return Mistake((sink.name, "JSON"), remove_cause)
+    return Mistake((sink.name, "VALUE_CONVERTER"), remove_cause)
 
 
 def leave_throttle(rig: Rig, chance: random.Random) -> Mistake:

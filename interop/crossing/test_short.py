@@ -18,9 +18,10 @@ PLAN = Plan(
     seed=1,
     topics=[("plain",), ("compacted", "tiered"), ("diskless", "transactional"), ("mirrored", "transactional")],
     rounds=[
-        Round(slips=("pause-mirror",),
+        Round(slips=("pause-mirror", "misconfigure-connector"),
               changes=("add-partition", "reassign", "change-storage"), faults=("kill-broker", "kill-store"), seconds=2),
-        Round(changes=("recreate-topic", "delete-records"), faults=("kill-all-readers", "pause-source"), seconds=1),
+        Round(slips=("delete-dead-letter-topic",),
+              changes=("recreate-topic", "delete-records"), faults=("kill-all-readers", "pause-source"), seconds=1),
     ],
 )
 

@@ -40,6 +40,7 @@ class Topic:
         self.is_mirrored = any(it.is_mirrored for it in kinds)
         self.origin = servers.source if self.is_mirrored else servers.main
         self.producer_class = next((it.producer for it in kinds if it.producer), Producer)
+        self.storage_configs = {key: value for it in kinds for key, value in it.storage_configs.items()}
         self.ledger = Ledger(kinds[0].name)
         self.producer: Producer | None = None
         self.partitions = PARTITIONS
@@ -50,14 +51,17 @@ class Topic:
 
     def create(self) -> None:
         configs = SMALL_SEGMENTS | {key: value for it in self.kinds for key, value in it.configs.items()}
-        storage = {key: value for it in self.kinds for key, value in it.storage_configs.items()}
         self.partitions = PARTITIONS
         self.ledger.is_compacted = any(it.is_compacted for it in self.kinds)
-        configs |= {} if self.is_mirrored else storage
+        configs |= {} if self.is_mirrored else self.storage_configs
         self.servers.change(f"topics create {self.name} --partitions {PARTITIONS} {flags('--config', configs)}",
                             self.origin, done_if="already exists")
         if self.is_mirrored:
-            self.servers.configure(f"--topic {self.name}", SMALL_SEGMENTS | storage)
+            self.configure_copy()
+
+    def configure_copy(self) -> None:
+        """Waits until the mirror has created the topic on the main cluster."""
+        self.servers.configure(f"--topic {self.name}", SMALL_SEGMENTS | self.storage_configs)
 
     def recreate(self) -> None:
         self.servers.change(f"topics delete {self.name}", self.origin, done_if="does not exist")

@@ -23,7 +23,10 @@ class StreamsApplication(Reader):
         application = self.topics[0].name.removesuffix(".input")
         self.output = f"{application}.output"
         self.servers.change(f"topics create {self.output}", done_if="already exists")
-        return Instance(self.servers.main, example(), "word-count", application, self.name, SETTINGS)
+        # On a cluster with a store, a condition asks for this decision about the internal topics.
+        backup = {"topic.diskless.enable": chance.choice(["true", "false"])}
+        self.servers.note(f"  {self.name} reads {self.topics[0].name} with {backup}")
+        return Instance(self.servers.main, example(), "word-count", application, self.name, SETTINGS | backup)
 
     def collect(self) -> None:
         results = self.servers.read(self.output)
