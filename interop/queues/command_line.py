@@ -85,7 +85,7 @@ def check_unverified_redrive(queue: Queue) -> None:
 
 def check_failed_redrive(queue: Queue, copies: bool) -> None:
     alter = f"configs alter --topic {queue.name}"
-    queue.run(f"produce {queue.name}", text=f"{'a' * 2000}\nb\nc\n")
+    queue.run(f"produce {queue.name}", text=f"{random.Random(SEED).randbytes(2000).hex()}\nb\nc\n")
     reject(queue, 3)
     queue.run(f"{alter} --set max.message.bytes=1000")
     redrive(queue, "--execute -n 1", 0, "stopped at offset 0")

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use terminal::exit::Failure;
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, TopicPartition, Uuid};
 use vltava_client::{Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
+
+use crate::Error;
 
 const FETCH_BYTES: usize = 256 * 1024;
 const MAX_CACHED_PARTITIONS: usize = 64;
 /// The pause after a response without records, which a quota or an open transaction causes.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) struct Reader {
+pub(crate) struct Reader {
     admin: Admin,
     fetched: BTreeMap<TopicPartition, FetchedRecords>,
     /// The topic ids that were looked up since the last fetch.
@@ -22,12 +23,12 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(admin: &Admin) -> Reader {
+    pub(crate) fn new(admin: &Admin) -> Reader {
         Reader { admin: admin.clone(), fetched: BTreeMap::new(), topic_ids: BTreeMap::new() }
     }
 
     /// The id of a topic, looked up after the last fetch, so that a topic that is recreated during a run is noticed.
-    pub(super) async fn topic_id(&mut self, topic: &str) -> Result<Uuid, AdminError> {
+    pub(crate) async fn topic_id(&mut self, topic: &str) -> Result<Uuid, AdminError> {
         if let Some(id) = self.topic_ids.get(topic) {
             return Ok(*id);
         }
@@ -38,21 +39,21 @@ impl Reader {
     }
 
     /// The offsets that a partition has.
-    pub(super) async fn offsets(&self, partition: &TopicPartition) -> Result<Range<i64>, AdminError> {
-        let list = async |spec| {
-            let mut listed =
-                self.admin.list_offsets([(partition.clone(), spec)], IsolationLevel::ReadUncommitted).await;
-            listed.remove(partition).transpose()?.and_then(|it| it.offset).ok_or(AdminError::Unanswered("list_offsets"))
-        };
-        Ok(list(OffsetSpec::Earliest).await?..list(OffsetSpec::Latest).await?)
+    pub(crate) async fn offsets(&self, partition: &TopicPartition) -> Result<Range<i64>, AdminError> {
+        Ok(self.list(partition, OffsetSpec::Earliest).await?..self.list(partition, OffsetSpec::Latest).await?)
+    }
+
+    async fn list(&self, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64, AdminError> {
+        let mut listed = self.admin.list_offsets([(partition.clone(), spec)], IsolationLevel::ReadUncommitted).await;
+        listed.remove(partition).transpose()?.and_then(|it| it.offset).ok_or(AdminError::Unanswered("list_offsets"))
     }
 
     /// The first committed record in the range. `None` only if the log shows that there is none.
-    pub(super) async fn first(
+    pub(crate) async fn first(
         &mut self,
         partition: &TopicPartition,
         mut range: Range<i64>,
-    ) -> Result<Option<ConsumerRecord>, Failure> {
+    ) -> Result<Option<ConsumerRecord>, Error> {
         let deadline = Instant::now() + self.admin.timeout();
         while !range.is_empty() {
             if let Some(records) = self.fetched.get_mut(partition).filter(|it| it.next_offset() <= range.start) {
@@ -65,14 +66,11 @@ impl Reader {
                 range.start = range.start.max(records.next_offset());
                 self.fetched.remove(partition);
             } else if Instant::now() >= deadline {
-                return Err(Failure::new(format!(
-                    "cannot read offset {} of {partition}: check for an open transaction or a quota, and try again",
-                    range.start
-                )));
+                return Err(Error::Unreadable(partition.clone(), range.start));
             } else {
                 match self.fetch(partition, &mut range).await {
                     Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => break,
-                    result => result.map_err(|error| Failure::from(error).about(partition))?,
+                    result => result.map_err(|error| Error::admin(partition, error))?,
                 }
             }
         }

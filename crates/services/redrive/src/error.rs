@@ -1,0 +1,70 @@
+//! Why a redrive stops at a dead letter, or does not start.
+
+use std::fmt::Display;
+
+use types::{Offset, TopicPartition};
+use vltava_client::{AdminError, ConfigError, ConsumerError, SendError};
+
+/// Why a redrive cannot continue. The texts name the command's flags, and contain no key or value of a record.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Error {
+    #[error("the group has no `errors.deadletterqueue.topic.name`: name its dead letter topic with --topic")]
+    NoTopic,
+    #[error("{action}: {error}")]
+    Admin { action: String, error: AdminError },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Decode(#[from] ConsumerError),
+    #[error("cannot read offset {1} of {0}: check for an open transaction or a quota, and try again")]
+    Unreadable(TopicPartition, Offset),
+    #[error("a dead letter has no valid topic, partition and offset headers")]
+    NoSource,
+    #[error(
+        "the record at offset {offset} of {partition} {reason}{}",
+        if *has_copy { "; --use-copies sends its key and value without headers" } else { "" }
+    )]
+    NoOriginal { partition: TopicPartition, offset: Offset, reason: Mismatch, has_copy: bool },
+    #[error("the group has no offsets in {0}; --allow-topic sends to that topic anyway")]
+    ForeignTopic(String),
+    #[error(
+        "{0} is compacted, so a record would replace any newer value of its key; --allow-compacted sends it anyway"
+    )]
+    Compacted(String),
+    #[error(transparent)]
+    Send(#[from] SendError),
+}
+
+/// Why the record at a dead letter's offset is not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Mismatch {
+    #[error("was deleted or aborted")]
+    Deleted,
+    #[error("differs from the dead letter's copy")]
+    Differs,
+    #[error("is not the original, because the topic was recreated")]
+    Recreated,
+    #[error("is not the original, because the log was truncated")]
+    Truncated,
+    #[error("cannot be verified (if the topic was neither recreated nor truncated, add --allow-unverified)")]
+    Unverified,
+    #[error("has a header name that is not UTF-8")]
+    HeaderName,
+}
+
+impl Error {
+    /// Whether the record cannot be restored, so that [`Options::skip_missing`](crate::Options) passes it.
+    pub fn is_missing(&self) -> bool {
+        match self {
+            Error::NoSource | Error::NoOriginal { .. } | Error::ForeignTopic(_) => true,
+            Error::Send(error) => crate::sender::is_about_record(error),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn admin(action: impl Display, error: AdminError) -> Error {
+        Error::Admin { action: action.to_string(), error }
+    }
+}

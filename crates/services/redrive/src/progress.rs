@@ -1,0 +1,91 @@
+//! Which dead letters are still to be sent.
+//!
+//! The committed offset is the first such letter. Records are sent several at a time, so later ones may be stored when
+//! one fails. The offset's metadata lists those, as `sent:OFFSET:BITS` with four offsets for each hexadecimal digit.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use types::{Offset, TopicPartition};
+use vltava_client::{Admin, CommittedOffset};
+
+use crate::Error;
+use crate::reader::Reader;
+
+/// The offsets between two commits. Their bits take a quarter of the default `offset.metadata.max.bytes`.
+pub(crate) const MAX_SPAN: Offset = 4_000;
+
+/// The dead letters of one partition that no redrive has handled. Other groups' letters are among them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pending {
+    /// The partition of the dead letter topic.
+    pub partition: TopicPartition,
+    /// The offsets to read.
+    pub offsets: Range<Offset>,
+    /// The letters among them that are handled.
+    pub handled: BTreeSet<Offset>,
+}
+
+/// The consumer group that stores the progress of a share group's redrives.
+pub fn progress_group(group: &str) -> String {
+    format!("vltava-redrive.{group}")
+}
+
+/// Reads a share group's progress in each partition of a dead letter topic.
+pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pending>, Error> {
+    let described = admin.describe_topics([topic]).await.remove(topic).transpose();
+    let described = described.map_err(|error| Error::admin(format!("topic {topic}"), error))?;
+    let numbers = described.iter().flat_map(|it| &it.partitions).map(|it| it.partition);
+    let mut partitions: Vec<_> = numbers.map(|number| TopicPartition::new(topic, number)).collect();
+    partitions.sort();
+    let group = progress_group(group);
+    let failed = |error| Error::admin(format!("cannot read the progress in the group {group}"), error);
+    let mut committed = admin.list_group_offsets(&group, Some(&partitions)).await.map_err(failed)?;
+    let reader = Reader::new(admin);
+    let mut pending = Vec::new();
+    for partition in partitions {
+        let stored = reader.offsets(&partition).await.map_err(|error| Error::admin(&partition, error))?;
+        let next = committed.remove(&partition).transpose().map_err(failed)?.flatten();
+        let next = next.filter(|next| next.offset <= stored.end);
+        let start = next.as_ref().map_or(stored.start, |next| next.offset.max(stored.start));
+        let handled = next.as_ref().map(decode).unwrap_or_default().split_off(&start);
+        pending.push(Pending { partition, offsets: start..stored.end, handled });
+    }
+    Ok(pending)
+}
+
+impl Pending {
+    pub(crate) fn to_committed(&self) -> CommittedOffset {
+        let start = self.offsets.start;
+        let mut committed = CommittedOffset::new(start);
+        if let Some(&last) = self.handled.range(start..start + MAX_SPAN).next_back() {
+            let digit = |first: Offset| self.handled.range(first..first + 4).map(|it| 1 << (it - first)).sum::<u32>();
+            let bits: String = (start..=last).step_by(4).filter_map(|it| char::from_digit(digit(it), 16)).collect();
+            committed.metadata = format!("sent:{start}:{bits}");
+        }
+        committed
+    }
+}
+
+/// The list is ignored if an operator has moved the offset since.
+fn decode(committed: &CommittedOffset) -> BTreeSet<Offset> {
+    let bits = committed.metadata.strip_prefix(&format!("sent:{}:", committed.offset)).unwrap_or_default();
+    let digits = bits.chars().map_while(|it| it.to_digit(16));
+    let flags = digits.flat_map(|digit| (0..4).map(move |bit| digit >> bit & 1 == 1));
+    (committed.offset..).zip(flags).filter_map(|(offset, is_set)| is_set.then_some(offset)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handled_letters_survive_a_commit_but_not_a_reset() {
+        let handled: BTreeSet<Offset> = [8, 9, 11, 12, 500, 6 + MAX_SPAN].into();
+        let pending = Pending { partition: TopicPartition::new("dlq.a", 0), offsets: 7..9_000, handled };
+        let committed = pending.to_committed();
+        assert_eq!(decode(&committed), pending.handled);
+        assert!(committed.metadata.len() < 1_024);
+        assert!(decode(&CommittedOffset { offset: 0, ..committed }).is_empty());
+    }
+}

@@ -1,0 +1,326 @@
+//! One redrive: it reads the letters in rounds, sends their records, and commits its progress after each round.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::{ErrorCode, Offset, TopicPartition};
+use vltava_client::{Admin, ConfigResource, ConsumerRecord, Delivery, DescribeConfigs, ProducerConfig, SendError};
+
+use crate::progress::MAX_SPAN;
+use crate::reader::Reader;
+use crate::sender::{self, Sender};
+use crate::{Error, Letter, Mismatch, Pending, pending, progress_group};
+
+/// The limits of a round. An interrupted run repeats at most one round.
+const MAX_ROUND_RECORDS: usize = 500;
+const MAX_ROUND_BYTES: usize = 1 << 20;
+/// A leader change can write a dead letter twice. This many records are remembered to send each once.
+const MAX_REMEMBERED: usize = 100_000;
+
+/// What to send. The default only counts.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The share group.
+    pub group: String,
+    /// The dead letter topic, if not the group's.
+    pub topic: Option<String>,
+    /// Send at most this many records.
+    pub count: Option<u64>,
+    /// If the original record is gone, send the dead letter's copy.
+    pub use_copies: bool,
+    /// Skip dead letters whose record cannot be restored.
+    pub skip_missing: bool,
+    /// Skip the dead letters with these partition numbers and offsets.
+    pub skip: Vec<(i32, Offset)>,
+    /// Trust the offset in a dead letter that has neither a topic id nor a copy.
+    pub allow_unverified: bool,
+    /// Also send to compacted topics.
+    pub allow_compacted: bool,
+    /// Also send to these topics, in which the group has no offsets.
+    pub allow_topics: Vec<String>,
+    /// Send the records, and store the progress.
+    pub execute: bool,
+}
+
+/// What a redrive has done, or would do.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The number of records for each partition that they went to.
+    pub sent: BTreeMap<TopicPartition, u64>,
+    /// The number of dead letters that were skipped.
+    pub skipped: u64,
+    /// The partitions of the dead letter topic that were not finished.
+    pub stops: Vec<Stop>,
+}
+
+/// Where the next redrive continues in a partition, and why this one has not.
+#[derive(Debug)]
+pub struct Stop {
+    /// The partition of the dead letter topic.
+    pub partition: TopicPartition,
+    /// The offset of the dead letter, for [`Options::skip`]. `None` if the progress could not be stored.
+    pub offset: Option<Offset>,
+    /// The cause.
+    pub error: Error,
+}
+
+/// A record that is not yet confirmed.
+struct InFlight {
+    /// The offset of its dead letter.
+    position: Offset,
+    target: TopicPartition,
+    record: ConsumerRecord,
+    /// `None` in a dry run.
+    begun: Option<Result<Delivery, SendError>>,
+}
+
+struct Run<'a> {
+    options: &'a Options,
+    admin: &'a Admin,
+    on_skip: &'a mut (dyn FnMut(&Error) + Send),
+    sender: Sender,
+    letters: Reader,
+    originals: Reader,
+    seen: BTreeSet<(TopicPartition, Offset)>,
+    /// The topics that have passed `check_target`.
+    checked: BTreeSet<String>,
+    /// The ids that mirrored topics had in earlier clusters, separated by commas.
+    former_ids: BTreeMap<String, String>,
+    in_flight: Vec<InFlight>,
+    left: u64,
+    outcome: Outcome,
+}
+
+/// The value of the group's `errors.deadletterqueue.topic.name`.
+pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<String>, Error> {
+    let topic = config_value(admin, ConfigResource::group(group), "errors.deadletterqueue.topic.name").await?;
+    Ok(Some(topic).filter(|it| !it.is_empty()))
+}
+
+/// Runs a redrive. `on_skip` gets the cause for each letter that [`Options::skip_missing`] passes.
+///
+/// The producer's `max.request.size` and `buffer.memory` should be [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
+pub async fn run(
+    admin: &Admin,
+    producer: ProducerConfig,
+    options: &Options,
+    on_skip: &mut (dyn FnMut(&Error) + Send),
+) -> Result<Outcome, Error> {
+    let topic = match &options.topic {
+        Some(topic) => topic.clone(),
+        None => dead_letter_topic(admin, &options.group).await?.ok_or(Error::NoTopic)?,
+    };
+    let mut run = Run {
+        options,
+        admin,
+        on_skip,
+        sender: Sender::new(producer)?,
+        letters: Reader::new(admin),
+        originals: Reader::new(admin),
+        seen: BTreeSet::new(),
+        checked: BTreeSet::new(),
+        former_ids: BTreeMap::new(),
+        in_flight: Vec::new(),
+        left: options.count.unwrap_or(u64::MAX),
+        outcome: Outcome::default(),
+    };
+    // The ends are fixed first, so that a record that fails again waits for the next run.
+    for mut pending in pending(admin, &options.group, &topic).await? {
+        if let Err((offset, error)) = run.partition(&mut pending).await {
+            run.outcome.stops.push(Stop { partition: pending.partition, offset, error });
+        }
+    }
+    Ok(run.outcome)
+}
+
+impl Run<'_> {
+    async fn partition(&mut self, pending: &mut Pending) -> Result<(), (Option<Offset>, Error)> {
+        // This finds a missing permission before a record is sent, and renews the offset's retention.
+        self.commit(pending).await.map_err(|error| (None, error))?;
+        while !pending.offsets.is_empty() && self.left > 0 {
+            let mut result = self.send_round(pending).await;
+            for InFlight { position, target, record, begun } in std::mem::take(&mut self.in_flight) {
+                let stored = match begun {
+                    Some(begun) => self.sender.finish(&target, &record, begun).await,
+                    None => Ok(()),
+                };
+                match stored {
+                    Ok(()) => *self.outcome.sent.entry(target).or_default() += 1,
+                    Err(error) => {
+                        self.left += 1;
+                        self.seen.remove(&(target, record.offset));
+                        let Err(error) = self.skip(error) else { continue };
+                        pending.handled.remove(&position);
+                        if position < pending.offsets.start {
+                            pending.offsets.start = position;
+                            result = Err(error);
+                        }
+                    }
+                }
+            }
+            pending.handled = pending.handled.split_off(&pending.offsets.start);
+            self.commit(pending).await.map_err(|error| (None, error))?;
+            result.map_err(|error| (Some(pending.offsets.start), error))?;
+        }
+        Ok(())
+    }
+
+    /// Moves the start of the offsets past each dead letter that it has handled.
+    async fn send_round(&mut self, pending: &mut Pending) -> Result<(), Error> {
+        let end = pending.offsets.end.min(pending.offsets.start.saturating_add(MAX_SPAN));
+        let mut bytes = 0;
+        while self.left > 0 && self.in_flight.len() < MAX_ROUND_RECORDS && bytes < MAX_ROUND_BYTES {
+            let Some(letter) = self.letters.first(&pending.partition, pending.offsets.start..end).await? else {
+                pending.offsets.start = end;
+                break;
+            };
+            let position = letter.offset;
+            pending.offsets.start = position;
+            if Letter(&letter).group() == Some(self.options.group.as_str()) && !pending.handled.contains(&position) {
+                if self.options.skip.contains(&(pending.partition.partition, position)) {
+                    self.outcome.skipped += 1;
+                } else {
+                    match self.send(letter).await {
+                        Ok(size) => bytes += size,
+                        Err(error) => self.skip(error)?,
+                    }
+                }
+                pending.handled.insert(position);
+            }
+            pending.offsets.start = position + 1;
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the record.
+    async fn send(&mut self, letter: ConsumerRecord) -> Result<usize, Error> {
+        let (target, offset) = Letter(&letter).source().ok_or(Error::NoSource)?;
+        let position = letter.offset;
+        let (record, is_original) =
+            match (self.original(Letter(&letter), &target, offset).await?, Letter(&letter).copy()) {
+                (Ok(original), _) => (original, true),
+                (Err(_), Some((key, value))) if self.options.use_copies => {
+                    (ConsumerRecord { key, value, headers: Vec::new(), offset, ..letter }, false)
+                }
+                (Err(reason), copy) => {
+                    return Err(Error::NoOriginal { partition: target, offset, reason, has_copy: copy.is_some() });
+                }
+            };
+        self.check_target(&target.topic).await?;
+        if self.seen.len() >= MAX_REMEMBERED {
+            self.seen.clear();
+        }
+        if is_original && !self.seen.insert((target.clone(), offset)) {
+            return Ok(0);
+        }
+        let begun = match self.options.execute {
+            true => Some(self.sender.begin(&target, &record).await),
+            false => None,
+        };
+        if let Some(Err(error)) = &begun
+            && !sender::is_about_record(error)
+        {
+            // Each further record would wait for `max.block.ms` too.
+            self.seen.remove(&(target, offset));
+            return Err(error.clone().into());
+        }
+        let size = sender::size_of(&record);
+        self.in_flight.push(InFlight { position, target, record, begun });
+        self.left -= 1;
+        Ok(size)
+    }
+
+    async fn original(
+        &mut self,
+        letter: Letter<'_>,
+        source: &TopicPartition,
+        offset: Offset,
+    ) -> Result<Result<ConsumerRecord, Mismatch>, Error> {
+        let Some(found) = self.originals.first(source, offset..offset + 1).await? else {
+            return Ok(Err(Mismatch::Deleted));
+        };
+        let topic_id = self.originals.topic_id(&source.topic).await.map_err(|error| Error::admin(source, error))?;
+        let allow_unverified = self.options.allow_unverified;
+        let mut verified = letter.verify(&found, topic_id, allow_unverified);
+        if matches!(verified, Err(Mismatch::Recreated)) {
+            // A mirror keeps the offsets and the leader epochs, but its topic has another id.
+            let ids = self.former_ids(&source.topic).await?.split(',').filter_map(|id| id.parse().ok());
+            let mut results = ids.map(|id| letter.verify(&found, id, allow_unverified));
+            verified = results.find(|it| !matches!(it, Err(Mismatch::Recreated))).unwrap_or(verified);
+        }
+        if let Err(mismatch) = verified {
+            return Ok(Err(mismatch));
+        }
+        let has_text_names = found.headers.iter().all(|header| str::from_utf8(&header.key).is_ok());
+        Ok(if has_text_names { Ok(found) } else { Err(Mismatch::HeaderName) })
+    }
+
+    async fn former_ids(&mut self, topic: &str) -> Result<&str, Error> {
+        if !self.former_ids.contains_key(topic) {
+            let ids = config_value(self.admin, ConfigResource::topic(topic), "vltava.former.topic.ids").await?;
+            self.former_ids.insert(topic.to_owned(), ids);
+        }
+        Ok(&self.former_ids[topic])
+    }
+
+    /// Returns the error, unless the options pass such a letter.
+    fn skip(&mut self, error: Error) -> Result<(), Error> {
+        if !self.options.skip_missing || !error.is_missing() {
+            return Err(error);
+        }
+        (self.on_skip)(&error);
+        self.outcome.skipped += 1;
+        Ok(())
+    }
+
+    /// Rejects a topic that the group does not read. Any producer of the dead letter topic can forge a letter, which a
+    /// redrive would send with the operator's permissions.
+    async fn check_target(&mut self, topic: &str) -> Result<(), Error> {
+        if self.checked.contains(topic) {
+            return Ok(());
+        }
+        if !self.options.allow_topics.iter().any(|it| it == topic) {
+            let offsets = self.admin.list_share_group_offsets(&self.options.group).await;
+            let offsets = offsets.map_err(|error| Error::admin("cannot read the group's offsets", error))?;
+            if !offsets.keys().any(|it| &*it.topic == topic) {
+                return Err(Error::ForeignTopic(topic.to_owned()));
+            }
+        }
+        if !self.options.allow_compacted
+            && config_value(self.admin, ConfigResource::topic(topic), "cleanup.policy").await?.contains("compact")
+        {
+            return Err(Error::Compacted(topic.to_owned()));
+        }
+        self.checked.insert(topic.to_owned());
+        Ok(())
+    }
+
+    async fn commit(&mut self, pending: &Pending) -> Result<(), Error> {
+        if !self.options.execute {
+            return Ok(());
+        }
+        let group = progress_group(&self.options.group);
+        let mut committed = pending.to_committed();
+        loop {
+            let result = self.admin.alter_group_offsets(&group, [(pending.partition.clone(), committed.clone())]).await;
+            match result.and_then(|it| it.into_values().collect()) {
+                Ok(()) => return Ok(()),
+                // With a small `offset.metadata.max.bytes`, the offset alone is still progress.
+                Err(error)
+                    if error.code() == Some(ErrorCode::OffsetMetadataTooLarge) && !committed.metadata.is_empty() =>
+                {
+                    committed.metadata.clear();
+                }
+                Err(error) => {
+                    return Err(Error::admin(format!("cannot store the progress in the group {group}"), error));
+                }
+            }
+        }
+    }
+}
+
+/// The value of a key, or the empty string.
+async fn config_value(admin: &Admin, resource: ConfigResource, key: &str) -> Result<String, Error> {
+    let described = admin.describe_configs([resource], DescribeConfigs::default()).await.into_values().next();
+    let entries = described.transpose().map_err(|error| Error::admin(format!("cannot read `{key}`"), error))?;
+    Ok(entries.into_iter().flatten().find(|it| it.name == key).and_then(|it| it.value).unwrap_or_default())
+}
