@@ -1,10 +1,14 @@
 """What each share consumer receives: on one node, and on three nodes that are killed."""
 
+import json
 import os
 import random
+import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
+
+import confluent_kafka
 
 from harness.cluster import Cluster
 from harness.environment import AGAINST, IS_LONG, VLTAVA, Kind
@@ -23,6 +27,28 @@ def check_clients(nodes: Cluster, report: Callable[[str], None]) -> None:
     for client in CLIENTS:
         check_client(Queue(nodes, client, 2), client)
         report(f"{client} gets exact delivery counts and no aborted record; its failures become dead letters")
+
+
+def check_no_bytes(nodes: Cluster, report: Callable[[str], None]) -> None:
+    queue = Queue(nodes, "no-bytes")
+    queue.run(f"produce {queue.name}", text="a\n")
+    settings = {"group.id": queue.name, "fetch.max.bytes": 0, "fetch.wait.max.ms": 100}
+    consumer: Any = confluent_kafka.ShareConsumer(nodes.client_settings | settings)
+    consumer.subscribe([queue.name])
+
+    def polls_partition() -> bool:
+        expect(len(consumer.poll(0.3)) == 0, "a fetch with MaxBytes=0 has returned records")
+        command = [str(VLTAVA), "groups", "describe", queue.name, "--json", "-b", nodes.bootstrap]
+        groups = json.loads(subprocess.run(command, capture_output=True, check=False).stdout).get("groups", [])
+        return any(member["partitions"] for group in groups for member in group["members"])
+
+    wait_for("the assignment", polls_partition)
+    for _ in range(4):
+        polls_partition()
+    consumer.close()
+    record = json.loads(queue.run(f"consume {queue.name} --share --group {queue.name} --follow --count 1 --json"))
+    expect(record["delivery_count"] == 1, f"the record was acquired before: {record}")
+    report("librdkafka with fetch.max.bytes=0 gets no records")
 
 
 def check_client(queue: Queue, client: str) -> None:

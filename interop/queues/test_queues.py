@@ -37,6 +37,7 @@ SCENARIOS = {
     "tools": compare_tools,
     "verifiable": on_one_node(command_line.check_verifiable),
     "clients": on_one_node(deliveries.check_clients),
+    "no-bytes": on_one_node(deliveries.check_no_bytes),
     "kills": kill_nodes,
 }
 

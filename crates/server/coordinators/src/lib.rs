@@ -3,3 +3,4 @@
 
 pub mod coordinator;
 pub mod share_partitions;
+pub mod survey;

@@ -53,10 +53,36 @@ pub struct Soft {
     /// Those of which the last decision has removed the rest, if the log takes it.
     pub(crate) cleared_topics: Vec<DeletedTopic>,
     pub(crate) tally: Tally,
+    /// The groups whose last assignment did not fit into memory; at most `MAX_UNASSIGNED`.
+    unassigned: BTreeSet<Str>,
     pub(crate) events: Events,
 }
 
+/// The groups without an assignment that one coordinator names.
+const MAX_UNASSIGNED: usize = 100;
+
 impl Soft {
+    /// Notes whether a group's assignment has fitted into memory.
+    pub(crate) fn note_assignment(&mut self, group_id: &Str, has_fitted: bool) {
+        if has_fitted {
+            self.unassigned.remove(group_id);
+            return;
+        }
+        self.tally.targets_put_off += 1;
+        if self.unassigned.insert(group_id.detached()) && self.unassigned.len() > MAX_UNASSIGNED {
+            self.unassigned.pop_first();
+        }
+    }
+
+    /// The groups with members whose last assignment did not fit into memory.
+    pub fn unassigned_groups(&self, ledger: &crate::GroupCoordinator) -> Vec<Str> {
+        let waits = |id: &&Str| {
+            ledger.consumer_group(id).is_some_and(|it| it.epoch > it.target_epoch && !it.is_empty())
+                || ledger.share_group(id).is_some_and(|it| !it.members.is_empty())
+        };
+        self.unassigned.iter().filter(waits).cloned().collect()
+    }
+
     pub(crate) fn new(options: GroupOptions, now: Now) -> Soft {
         let mut timers = Timers::default();
         timers.schedule(Timer::Cleanup, now.after_ms(options.retention_check_interval_ms));
@@ -80,6 +106,7 @@ impl Soft {
             deleted_topics: VecDeque::new(),
             cleared_topics: Vec::new(),
             tally: Tally::default(),
+            unassigned: BTreeSet::new(),
             events: Events::default(),
         }
     }

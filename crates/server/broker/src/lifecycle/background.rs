@@ -20,7 +20,7 @@ use crate::authentication::Bearer;
 use crate::node::Node;
 use crate::survey::Survey;
 
-/// How often the memory of producers and of groups is looked at.
+/// How often the memory of producers is looked at.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
 
 /// How often logs with `flush.ms` or with padding are looked at, and the memory of indexes.
@@ -81,12 +81,11 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     });
     repeat_blocking(node, group, FLUSH_CHECK, |node| {
         spare_descriptors(node);
-        node.broker.iter().for_each(|it| node.activity.rates.sample_if_due(&it.partitions, &node.metrics.requests));
+        node.broker.iter().for_each(|it| node.activity.sample_if_due(&it.partitions, &node.metrics.requests));
     });
     repeat_blocking(node, group, MEMORY_CHECK, |node| {
         log_memory::forget_producers(node);
         node.broker.iter().for_each(|it| it.telemetry.expire(&node.cluster.image(), node.clock.monotonic()));
-        node.broker.iter().for_each(|broker| broker.groups.counted().decisions.warn_of_memory());
     });
     // Apart from the survey, which can wait for a disk.
     repeat_blocking(node, group, FLUSH_CHECK, |node| node.conditions.tick());
@@ -94,15 +93,29 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
     repeat_blocking(node, group, FLUSH_CHECK, move |node| survey.lock().run_if_due(node));
     let Some(broker) = &node.broker else { return };
     group.spawn(compaction::run(broker.compaction.clone(), group.clone()));
+    group.spawn(survey_coordinators(node.clone()));
     broker.scrubber.start();
     broker.wal.iter().for_each(|wal| wal.start());
     group.spawn(moves::keep_reported(broker.moves.clone()));
     group.spawn(broker.mirrors.clone().run());
+    group.spawn(super::lag_sampler::run(node.clone(), group.clone()));
     let (directories, all_moves) = (node.directories.clone(), broker.moves.clone());
     drop(group.blocking(move || {
         let moving = directories.remove_leftovers();
         moving.into_iter().for_each(|(target, partitions)| moves::resume(&all_moves, partitions, target));
     }));
+}
+
+async fn survey_coordinators(node: Arc<Node>) {
+    let broker = node.broker();
+    let survey = coordinators::survey::Survey {
+        groups: &broker.groups,
+        transactions: &broker.transactions,
+        markers: &broker.markers,
+        shares: &broker.share_partitions,
+        brokers: &broker.coordinators,
+    };
+    match survey.run().await {}
 }
 
 /// Reloads key stores and trust stores that have changed, for the listeners and for new connections to other nodes.

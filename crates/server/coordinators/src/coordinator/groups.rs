@@ -2,7 +2,6 @@
 //!
 //! Offsets that are committed in a transaction stand in transactional batches, and its end is a control batch, as in any partition.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -138,8 +137,6 @@ pub struct GroupCounts {
     consumer_rebalances: Counter,
     streams_rebalances: Counter,
     share_rebalances: Counter,
-    /// A group has gone without its assignment since that was last said.
-    lacks_memory: AtomicBool,
     pub log: GroupLog,
 }
 
@@ -152,19 +149,6 @@ impl GroupCounts {
         self.consumer_rebalances.add(tally.consumer_rebalances);
         self.streams_rebalances.add(tally.streams_rebalances);
         self.share_rebalances.add(tally.share_rebalances);
-        if tally.targets_put_off > 0 {
-            self.lacks_memory.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Says so where a group has gone without its assignment since the last call: its members hear of no error.
-    pub fn warn_of_memory(&self) {
-        if self.lacks_memory.swap(false, Ordering::Relaxed) {
-            tracing::warn!(
-                "not enough memory to assign a group's partitions; the group stays in Assigning with its current \
-                 partitions: raise vltava.group.memory.bytes or vltava.memory.bytes"
-            );
-        }
     }
 
     /// Every count, under Kafka's name for what is counted.

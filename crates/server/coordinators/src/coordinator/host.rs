@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::Batches;
+use conditions::Condition;
+use conditions::table::queues::COORDINATOR_FAILING;
 use machine::{DRIVER, Decision, Now, Ticket};
 use parking_lot::{Mutex, MutexGuard};
 use replicas::partition::{Partition, Term, Unacknowledged};
@@ -13,6 +15,7 @@ use runtime::Clock;
 use tokio::sync::{Notify, oneshot};
 use types::{Backoff, ErrorCode, LeaderEpoch, Offset};
 
+use super::failing::Failing;
 use super::hosted::{Counted, Hosted, Terms};
 use super::uncommitted::{Part, Uncommitted};
 
@@ -31,6 +34,11 @@ pub(super) const MAX_HELD_BACK: usize = 20_000;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bytes read at once while loading.
 const LOAD_CHUNK: u32 = 4 * 1024 * 1024;
+const SURVEY_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+/// A load that takes longer raises a condition.
+const SLOW_LOAD: Duration = Duration::from_secs(60);
+/// A failed write is reported for this long, unless a later one is committed. It exceeds `LONGEST_PAUSE`.
+const FAILURE_LASTS: Duration = Duration::from_secs(12);
 
 /// One coordinator.
 #[derive(Debug)]
@@ -46,6 +54,17 @@ pub struct Host<L: Hosted> {
     /// The length of `held_back`.
     backlog: AtomicUsize,
     state: Mutex<State<L>>,
+    /// Apart from `state`, whose holder can wait for the disk.
+    health: Mutex<Health>,
+}
+
+#[derive(Debug)]
+enum Health {
+    /// Since when, and why the last attempt has failed.
+    Loading(Duration, Option<String>),
+    Working,
+    /// Writes fail. That ends when the record at this offset is committed.
+    Failing(Failing, Offset),
 }
 
 #[derive(Debug)]
@@ -128,6 +147,7 @@ impl<L: Hosted> Host<L> {
             refusals: 0,
         };
         Host {
+            health: Mutex::new(Health::Loading(clock.monotonic(), None)),
             partition,
             term,
             clock,
@@ -179,7 +199,7 @@ impl<L: Hosted> Host<L> {
             Err(error) => {
                 let mut state = self.state.lock();
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
-                    tracing::error!(partition = %self.partition, %error, "cannot load {}; their requests are rejected until loading succeeds", L::HOLDS);
+                    *self.health.lock() = Health::Loading(began, Some(error));
                     self.go_on_later(&mut state);
                 }
                 return;
@@ -190,6 +210,7 @@ impl<L: Hosted> Host<L> {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Loading) {
             state.uncommitted = uncommitted;
+            *self.health.lock() = Health::Working;
             tracing::debug!(partition = %self.partition, "loaded {}", L::HOLDS);
             self.begin(state, ledger);
         }
@@ -278,7 +299,14 @@ impl<L: Hosted> Host<L> {
         self.partition.term_to_append(Some(self.term), !L::takes_below_min_isr(&command)).map_err(
             |error| match error.code() {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
-                _ => ErrorCode::CoordinatorNotAvailable,
+                code => {
+                    self.note_failure(
+                        Duration::ZERO,
+                        self.partition.log_end(),
+                        format!("writes fail with {code}: {error}"),
+                    );
+                    ErrorCode::CoordinatorNotAvailable
+                }
             },
         )?;
         let ticket = state.next_ticket;
@@ -403,8 +431,43 @@ impl<L: Hosted> Host<L> {
                 let partition = &self.partition;
                 tracing::warn!(%partition, %error, left_out, "cannot write the records of {}", L::HOLDS);
             });
+            // Other errors concern one client's request, and that client gets them.
+            if matches!(error.code(), ErrorCode::NotEnoughReplicas | ErrorCode::KafkaStorageError) {
+                let cause = format!("writes fail with {}: {error}", error.code());
+                self.note_failure(Duration::ZERO, self.partition.log_end(), cause);
+            }
             error.code()
         })
+    }
+
+    /// The record at `offset` was not written or not committed, in an attempt that took this long.
+    fn note_failure(&self, took: Duration, offset: Offset, cause: String) {
+        let now = self.clock.monotonic();
+        let committed = self.safe_end();
+        let mut health = self.health.lock();
+        let earlier = match &*health {
+            Health::Failing(failing, offset) if committed <= *offset => Some(failing),
+            _ => None,
+        };
+        *health = Health::Failing(Failing::after(earlier, now.saturating_sub(took), now, FAILURE_LASTS, cause), offset);
+    }
+
+    /// Why the coordinator rejects requests, if that lasts.
+    pub(super) fn condition(&self) -> Option<Condition> {
+        let now = self.clock.monotonic();
+        let committed = self.safe_end();
+        self.epoch()?;
+        let cause = match &*self.health.lock() {
+            Health::Loading(_, Some(error)) => format!("the {} cannot be loaded: {error}", L::HOLDS),
+            Health::Loading(since, None) if now > *since + SLOW_LOAD => format!("the {} are still loading", L::HOLDS),
+            Health::Failing(failing, offset)
+                if committed <= *offset && failing.is_lasting() && !failing.is_over(now) =>
+            {
+                failing.cause.clone()
+            }
+            _ => return None,
+        };
+        Some(COORDINATOR_FAILING.because(cause).partition(self.partition.topic_name(), self.number()))
     }
 
     /// Everything before it is as safe as `acks=all` promises.
@@ -445,6 +508,9 @@ impl<L: Hosted> Host<L> {
             || is_unsynced && !self.partition.acknowledged(records, tasks::now() + SYNC_TIMEOUT).await.is_none()
         {
             return self.resign();
+        }
+        if committed == Err(ErrorCode::RequestTimedOut) {
+            self.note_failure(self.commit_timeout, end - 1, "writes are not replicated in time".to_owned());
         }
         let mut state = self.state.lock();
         if committed == Err(ErrorCode::RequestTimedOut) {
@@ -542,6 +608,20 @@ impl<L: Hosted> Host<L> {
         match &self.state.lock().phase {
             Phase::Ready(ready) => look(&ready.0, &ready.1),
             _ => T::default(),
+        }
+    }
+
+    /// Like [`Host::look`], but the worker thread hands off its other tasks before it waits long.
+    pub(super) fn survey<T: Default>(&self, look: impl FnOnce(&L, &L::Soft) -> T) -> T {
+        match self.state.try_lock_for(SURVEY_LOCK_TIMEOUT) {
+            Some(state) => {
+                if let Phase::Ready(ready) = &state.phase {
+                    look(&ready.0, &ready.1)
+                } else {
+                    T::default()
+                }
+            }
+            None => tasks::block_in_place(|| self.look(look)),
         }
     }
 

@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::{BatchBuilder, EndTransactionMarker};
+use conditions::Condition;
+use conditions::table::queues::TRANSACTION_MARKERS_FAILING;
 use groups::{Answer as GroupAnswer, Command as GroupCommand};
 use machine::Total;
 use parking_lot::Mutex;
@@ -42,6 +44,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// One try waits so long for replicas and disks.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Markers that are not written within this time raise a condition.
+const SLOW_MARKERS: Duration = Duration::from_secs(6);
 
 /// What is written to a partition when a transaction ends.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +89,8 @@ pub struct MarkerWriter {
     unplaced: AtomicUsize,
     /// Orders whose transaction could not be completed yet, though all markers are written.
     unreported: AtomicUsize,
+    /// For each order whose markers are being retried: when it began, and the first partition that failed, with its error.
+    failing: Mutex<BTreeMap<Name, (Duration, Place, ErrorCode)>>,
 }
 
 /// Counts something as long as it lives.
@@ -136,6 +142,7 @@ impl MarkerWriter {
             in_work: Mutex::default(),
             unplaced: AtomicUsize::new(0),
             unreported: AtomicUsize::new(0),
+            failing: Mutex::default(),
         }
     }
 
@@ -157,6 +164,18 @@ impl MarkerWriter {
     /// How many of them wait for their coordinator's log alone.
     pub fn unreported(&self) -> usize {
         self.unreported.load(Ordering::Relaxed)
+    }
+
+    /// The partitions that keep transactions from ending.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let now = self.clock.monotonic();
+        let failing = self.failing.lock();
+        let slow = failing.values().filter(|(began, ..)| now >= *began + SLOW_MARKERS);
+        let codes: BTreeMap<_, _> = slow.map(|(_, place, code)| (place, code)).collect();
+        let condition = |((topic, number), code): (&Place, &ErrorCode)| {
+            TRANSACTION_MARKERS_FAILING.because(format_args!("the write fails with {code}")).partition(topic, *number)
+        };
+        codes.into_iter().map(condition).collect()
     }
 
     /// Takes an order, unless one for the same transactional id is in work.
@@ -205,6 +224,7 @@ impl MarkerWriter {
         let name = (host.number(), epoch, order.transactional_id.clone());
         // A coordinator that pauses shows nothing, and orders again when it goes on.
         let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
+        self.failing.lock().remove(&name);
         if is_marked {
             self.report(host, &order).await;
         }
@@ -236,6 +256,7 @@ impl MarkerWriter {
         }
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut unplaced = None;
+        let began = self.clock.monotonic();
         loop {
             let published = self.cluster.published_offset();
             let mut again = Vec::new();
@@ -252,6 +273,11 @@ impl MarkerWriter {
                     code => {
                         let id = &order.transactional_id;
                         tracing::debug!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, %code, "a transaction marker is not written yet");
+                        if again.is_empty() {
+                            self.failing
+                                .lock()
+                                .insert((host.number(), epoch, id.clone()), (began, place.clone(), code));
+                        }
                         again.push(place);
                     }
                 }

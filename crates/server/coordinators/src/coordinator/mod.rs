@@ -9,6 +9,7 @@
 
 #[cfg(test)]
 mod crash_tests;
+mod failing;
 mod group_log;
 mod groups;
 mod host;
@@ -40,6 +41,7 @@ use std::time::Duration;
 
 use ::groups::{Census, Command, DeletedTopic, GroupCoordinator, Usage};
 use ::transactions::{TransactionCoordinator, TransactionState};
+use conditions::Condition;
 use metadata::ClusterImage;
 use parking_lot::RwLock;
 use replicas::partition::{Partition, Term};
@@ -146,6 +148,11 @@ impl<L: Hosted> Coordinators<L> {
         self.hosts.read().values().cloned().collect()
     }
 
+    /// The coordinators that cannot load or write their partitions.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        self.all().iter().filter_map(|host| host.condition()).collect()
+    }
+
     /// What is counted of them since the node started.
     pub fn counted(&self) -> &Counted<L::Counts> {
         &self.counted
@@ -196,6 +203,17 @@ impl GroupCoordinators {
     pub fn offset_records(&self, number: i32) -> Option<Vec<::groups::GroupRecord>> {
         let host = self.hosts.read().get(&number).cloned()?;
         host.look(|ledger, _| Some(ledger.offset_records()))
+    }
+
+    /// The share groups in one partition of the topic, if its coordinator is on this node and loaded.
+    pub fn share_groups(&self, number: i32) -> Option<Vec<(Str, ::groups::ShareGroup)>> {
+        let host = self.hosts.read().get(&number).cloned()?;
+        host.look(|ledger, _| Some(ledger.share_groups().map(|(id, group)| (id.clone(), group.clone())).collect()))
+    }
+
+    /// The groups whose assignment does not fit into memory.
+    pub(crate) fn unassigned(&self) -> Vec<Str> {
+        self.all().iter().flat_map(|host| host.survey(|ledger, soft| soft.unassigned_groups(ledger))).collect()
     }
 
     /// Counts the groups of all coordinators.

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use groups::DeletedTopic;
 use machine::{Now, Ticket};
 use observe::Counter;
-use shares::coordinator::{Answer, Command, CoordinatorOptions, Operation, ShareCoordinator, ShareStateRecord, Soft};
+use shares::coordinator::{
+    Answer, Command, CoordinatorOptions, Operation, ShareCoordinator, ShareKey, ShareState, ShareStateRecord, Soft,
+};
 use storage::Origin;
 use types::{ErrorCode, Offset};
 
@@ -103,6 +105,13 @@ impl Hosted for ShareCoordinator {
 }
 
 impl ShareCoordinators {
+    /// Visits the stored state of each share partition whose coordinator is on this node and loaded.
+    pub(crate) fn for_each_state(&self, mut visit: impl FnMut(&ShareKey, &ShareState)) {
+        for host in self.all() {
+            host.survey(|ledger, _| ledger.states().for_each(|(key, state)| visit(key, state)));
+        }
+    }
+
     /// Removes the state of deleted topics.
     pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
         for host in self.all() {

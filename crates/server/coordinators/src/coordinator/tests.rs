@@ -151,6 +151,19 @@ async fn commit_without_markers(world: &World) -> (Arc<Partition>, Arc<Partition
 }
 
 #[tokio::test(start_paused = true)]
+async fn markers_that_wait_for_a_leader_raise_a_condition_until_it_is_there() {
+    let world = World::on(&Disk::memory());
+    let (_state, written, id) = commit_without_markers(&world).await;
+    assert_eq!(world.markers.conditions(), []);
+    world.transactions.clock.advance(Duration::from_secs(6));
+    let [condition] = &world.markers.conditions()[..] else { panic!("{:?}", world.markers.conditions()) };
+    assert_eq!((condition.kind.name, condition.subject.topic.as_deref()), ("transaction-markers-failing", Some("t")));
+    lead(&written, 1);
+    sleep(PAUSES).await;
+    assert_eq!((world.state(&id).await, world.markers.conditions()), (TransactionState::CompleteCommit, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn markers_are_not_forgotten_where_the_new_epoch_starts_below_the_minimum_isr() {
     let world = World::on(&Disk::memory());
     let (state, written, id) = commit_without_markers(&world).await;

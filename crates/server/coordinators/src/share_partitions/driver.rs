@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::OffsetReset;
-use observe::Seldom;
 use shares::StateBatch;
-use shares::coordinator::{LogEpoch, ShareState, merge};
+use shares::coordinator::{DeletedRecords, LogEpoch, ShareState, merge};
 use shares::partition::{SharePartition, StateWrite};
 use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
@@ -62,7 +61,7 @@ fn end_of(start_offset: Offset, batches: &[StateBatch]) -> Offset {
 }
 
 enum Job {
-    Write(StateWrite, Duration),
+    Write(StateWrite, Option<DeletedRecords>, Duration),
     Read(u64),
     Wait,
     Unload,
@@ -101,10 +100,10 @@ impl LedPartition {
         let mut has_read = true;
         loop {
             match self.next_job(has_read) {
-                Job::Write(write, began) => {
+                Job::Write(write, deleted, began) => {
                     (start_offset, has_read) = (write.start_offset, false);
                     end = end.max(end_of(start_offset, &write.batches));
-                    Box::pin(self.write(state_epoch, write, end)).await?;
+                    Box::pin(self.write(state_epoch, write, deleted, end)).await?;
                     let is_awaited = {
                         let mut state = self.state.lock();
                         (state.lease_end, state.checked) = (began + LEASE, began.max(state.checked));
@@ -137,7 +136,7 @@ impl LedPartition {
             return Job::Read(state.reads_requested);
         }
         if let Some(write) = machine.begin_write() {
-            return Job::Write(write, *state.write_began.insert(self.shares.parts.clock.monotonic()));
+            return Job::Write(write, state.deleted, *state.write_began.insert(self.shares.parts.clock.monotonic()));
         }
         if state.attachments > 0 || !machine.is_idle() {
             return Job::Wait;
@@ -185,12 +184,13 @@ impl LedPartition {
             let finished = stored.batches.iter().filter(|it| it.state.is_final());
             let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
             let (complete_count, batches) = (count.try_into().unwrap_or(i32::MAX), stored.batches.clone());
-            self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, end).await?;
+            self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
         }
         let mut state = self.state.lock();
         state.config.refresh(&self.shares.parts, &self.key.group);
         state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
         state.reads_done = read;
+        state.deleted = stored.deleted;
         self.change_locked(&mut state, |machine, now| {
             // The same leader unloads a share partition only after its back-offs.
             if predecessor.is_some() {
@@ -288,11 +288,17 @@ impl LedPartition {
     }
 
     /// `end` is the offset after the last one that has a stored state, with this write.
-    async fn write(&self, state_epoch: i32, write: StateWrite, end: Offset) -> Result<(), ErrorCode> {
+    async fn write(
+        &self,
+        state_epoch: i32,
+        write: StateWrite,
+        deleted: Option<DeletedRecords>,
+        end: Offset,
+    ) -> Result<(), ErrorCode> {
         let StateWrite { start_offset, complete_count, batches } = write;
         let leader_epoch = self.leader_epoch;
         let log_epoch = truncation::epoch_before(&truncation::epochs_of(&self.partition)?, end);
-        let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, batches };
+        let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, deleted, batches };
         self.flush_log(end).await?;
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
             self.before_retry(code).await?;
@@ -315,14 +321,8 @@ impl LedPartition {
         if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        static LINE: Seldom = Seldom::new();
-        LINE.say(self.shares.parts.clock.monotonic(), |left_out| {
-            tracing::warn!(
-                group = %self.key.group, partition = %self.partition, %code, left_out,
-                "cannot read or write a share partition's state; check that the group subscribes to the topic and \
-                 that __share_group_state is available"
-            );
-        });
+        // The persister raises the condition.
+        tracing::debug!(group = %self.key.group, partition = %self.partition, %code, "cannot read or write share state");
         // Also before a final error, because clients retry that at once.
         tasks::sleep(Backoff::constant(RETRY_BACKOFF).next_delay(self.shares.parts.client.random.next_u64())).await;
         match code {

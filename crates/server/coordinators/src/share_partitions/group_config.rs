@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::{IsolationLevel, OffsetReset};
-use metadata::ConfigResource;
 use metadata::features::SHARE_VERSION;
+use metadata::{ClusterImage, ConfigResource};
 use replicas::live_config::{LiveConfig, set_for};
 use replicas::partition::Isolation;
 use shares::partition::Options;
-use types::{Offset, Str};
+use types::{Offset, Str, TimestampMs};
 
 use super::ShareParts;
 
@@ -27,6 +27,12 @@ pub(super) struct GroupConfig {
     offset: Offset,
     /// The group's overrides, and the level of `share.version`.
     source: (Option<Arc<BTreeMap<Str, Str>>>, i16),
+}
+
+/// The time up to which an operator has dismissed a group's deleted records.
+pub(super) fn dismissed_ms(image: &ClusterImage, group: &Str) -> TimestampMs {
+    let value = image.config(&ConfigResource::group(group.clone()), "vltava.share.deleted.records.dismissed.ms");
+    value.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
 }
 
 impl GroupConfig {
@@ -47,12 +53,6 @@ impl GroupConfig {
         options.backoff_ms = own.vltava_share_retry_backoff_ms;
         options.max_backoff_ms = own.vltava_share_retry_backoff_max_ms;
         options.delay_ms = own.vltava_share_delivery_delay_ms;
-        if !options.has_dead_letters && !own.errors_deadletterqueue_topic_name.is_empty() {
-            static LINE: observe::Seldom = observe::Seldom::new();
-            LINE.say(parts.clock.monotonic(), |left_out| {
-                tracing::warn!(%group, left_out, "the group gets no dead letters; upgrade share.version to 2");
-            });
-        }
         GroupConfig {
             options,
             isolation: match own.share_isolation_level {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use machine::{Now, Share};
 use parking_lot::{Mutex, MutexGuard};
 use replicas::partition::{Isolation, Partition, ReadData, Waiters};
-use shares::coordinator::ShareKey;
+use shares::coordinator::{DeletedRecords, ShareKey};
 use shares::partition::{AcknowledgeError, Acknowledgements, Acquire, Acquired, Owner, SharePartition};
 use tasks::Watched;
 use tokio::sync::Notify;
 use types::{ErrorCode, LeaderEpoch, Offset};
 
-use super::group_config::GroupConfig;
+use super::group_config::{GroupConfig, dismissed_ms};
 use super::metrics::Acquisitions;
 use super::{SharePartitions, ShareSession, scan};
 
@@ -62,6 +62,10 @@ pub(super) struct State {
     /// A parked fetch waits for the lease.
     pub(super) is_lease_awaited: bool,
     pub(super) acquisitions: Acquisitions,
+    /// Each write has it, so it is stored together with the start offset that passes those records.
+    pub(super) deleted: Option<DeletedRecords>,
+    /// The end of the full window, and since when surveys have found it there.
+    pub(super) blocked: Option<(Offset, Duration)>,
     memory: Share,
 }
 
@@ -122,6 +126,8 @@ impl LedPartition {
             offered: None,
             is_lease_awaited: false,
             acquisitions: Acquisitions::default(),
+            deleted: None,
+            blocked: None,
             memory: shares.record_bytes.share(0),
         };
         LedPartition {
@@ -179,7 +185,12 @@ impl LedPartition {
             machine.configure(now, state.config.options);
         }
         let result = change(machine, now);
-        machine.follow_log_start(self.partition.log_start());
+        let deleted = machine.follow_log_start(self.partition.log_start());
+        if deleted > 0 {
+            let dismissed_ms = dismissed_ms(&self.shares.parts.cluster.image(), &self.key.group);
+            state.deleted = Some(DeletedRecords::add(state.deleted, deleted, now.wall_ms, dismissed_ms));
+            self.shares.metrics.count_deleted(&self.key.group, deleted);
+        }
         state.memory.set(machine.usage().bytes);
         if machine.is_write_due() || state.attachments == 0 {
             self.writer.notify_one();

@@ -1,4 +1,4 @@
-//! The metrics of share sessions and share partitions. They appear with the broker's first share session.
+//! The metrics of share sessions and share partitions. They appear with the broker's first one.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -61,6 +61,8 @@ pub struct ShareMetrics {
     load_times: OnceLock<Box<Summary>>,
     /// The writes and the written letters of each group.
     dead_letters: Mutex<BTreeMap<Str, (RequestCounts, u64)>>,
+    /// The records of each group that were deleted before it had finished them.
+    deleted: Mutex<BTreeMap<Str, u64>>,
 }
 
 impl ShareMetrics {
@@ -88,6 +90,10 @@ impl ShareMetrics {
         *letters += written.unwrap_or(0) as u64;
     }
 
+    pub(super) fn count_deleted(&self, group: &Str, records: i64) {
+        *series_of(&mut self.deleted.lock(), group) += records as u64;
+    }
+
     fn print(&self, page: &mut Page) {
         self.requests.print("kafka_server_brokertopicmetrics", &[], page);
         self.parked.print("ShareFetch", page);
@@ -110,6 +116,9 @@ impl ShareMetrics {
             page.counter(&name("deadletterqueuefailedproducerequests_total"), &labels, writes.failed.value());
             page.counter(&name("deadletterqueuerecordcount_total"), &labels, *letters);
         }
+        for (group, records) in self.deleted.lock().iter() {
+            page.counter("vltava_share_records_deleted_total", &[("group", group.as_str())], *records);
+        }
     }
 }
 
@@ -124,7 +133,7 @@ impl SharePartitions {
     }
 
     pub fn print(&self, page: &mut Page) {
-        if self.next_owner.load(Ordering::Relaxed) == 0 {
+        if self.next_owner.load(Ordering::Relaxed) == 0 && self.metrics.load_times.get().is_none() {
             return;
         }
         self.metrics.print(page);

@@ -5,19 +5,24 @@
 //!                                                   └─ driver: state writes, timers, dead letters
 //! ```
 //!
-//! The first ShareFetch loads a share partition and starts its task. Both end when no session uses it and nothing is
-//! pending, so a broker without share consumers has neither.
+//! The first ShareFetch, or a request of its share coordinator, loads a share partition and starts its task. Both end
+//! when no session uses it and nothing is pending, so a broker without share consumers has neither.
 
 mod dead_letters;
 mod driver;
 mod group_config;
 mod led;
+mod log_offsets;
 mod metrics;
 mod scan;
 mod sessions;
+mod survey;
 mod truncation;
+mod unattended;
 
+pub use dead_letters::check_dead_letter_topic;
 pub use led::{Attachment, Delivery, FetchLimits, Fetched, LedPartition};
+pub use log_offsets::LogEnd;
 pub use sessions::{ConnectionSessions, PartitionId, ShareSession};
 
 use std::collections::BTreeMap;
@@ -61,7 +66,7 @@ pub struct ShareParts {
 
 /// The share sessions and share partitions of a broker. The lock order is a session's state, `led`, a partition's state.
 pub struct SharePartitions {
-    parts: ShareParts,
+    pub(crate) parts: ShareParts,
     /// By group id and member id.
     sessions: Mutex<BTreeMap<(Str, Str), Arc<ShareSession>>>,
     next_owner: AtomicU64,
@@ -72,6 +77,8 @@ pub struct SharePartitions {
     /// `vltava.share.memory.bytes`.
     max_bytes: usize,
     dead_letter_writes: Semaphore,
+    /// By group.
+    loops: Mutex<BTreeMap<Str, dead_letters::Loop>>,
     pub metrics: ShareMetrics,
 }
 
@@ -92,6 +99,7 @@ impl SharePartitions {
             fixed_bytes: Total::default(),
             record_bytes: Total::default(),
             dead_letter_writes: Semaphore::new(MAX_DEAD_LETTER_WRITES),
+            loops: Mutex::default(),
             metrics: ShareMetrics::default(),
         })
     }

@@ -117,10 +117,11 @@ impl<'a> Turn<'a> {
             Ok(_) => *draft = tried,
             Err(refusal) if self.says_more(&tried) => return Err(refusal),
             Err(_) => {
-                self.soft.tally.targets_put_off += 1;
+                self.soft.note_assignment(&draft.id, false);
                 return Ok(Target::Current);
             }
         }
+        self.soft.note_assignment(&draft.id, true);
         Ok(target)
     }
 

@@ -193,6 +193,7 @@ fn a_topic_that_is_made_later_gets_no_memory_that_is_not_there() {
     on.set_topic("large", 10_000);
     on.pass(0);
     assert_eq!(on.soft.take_tally().targets_put_off, 1);
+    assert_eq!(on.soft.unassigned_groups(&on.coordinator).len(), 1);
     assert_eq!(on.group().target("a").map_or(0, |target| target.len()), 0);
     let beat = ConsumerHeartbeat { may_hold: false, ..a.heartbeat() };
     assert_eq!(a.ask(&mut on, beat).error, ErrorCode::None, "who is there goes on");

@@ -192,6 +192,49 @@ proptest! {
 }
 
 #[test]
+fn added_partitions_and_recreated_topics_start_at_their_beginning() {
+    // Returns the ordered start offsets by partition, and fails over before the retry.
+    fn starts(world: &mut World, failing: i32) -> Vec<(i32, i64)> {
+        world.heartbeats();
+        world.it.pass(30_000);
+        let orders = world.it.orders.iter().filter(|order| world.it.soft.awaits(order));
+        let starts = orders.flat_map(|order| &order.changes).filter_map(|((_, number), change)| match change {
+            StateChange::Initialize(offset) => Some((*number, *offset)),
+            StateChange::Delete => None,
+        });
+        let starts = starts.collect();
+        world.carry_out_orders(failing);
+        world.it.compact();
+        world.it.fail_over();
+        starts
+    }
+    let world = &mut World::new(3);
+    let topic_id = world.it.topics.topic("a").unwrap().id;
+    world.it.ask(share(ShareCommand::AlterOffsets([((topic_id, 0), 5)].into())));
+    world.carry_out_orders(-1);
+    world.join(0);
+    assert_eq!(starts(world, 2), [(1, -1), (2, -1)]);
+    world.it.set_topic("a", 4);
+    assert_eq!(starts(world, 3), [(2, -1), (3, 0)]);
+    assert_eq!(starts(world, -1), [(3, 0)]);
+
+    world.leave_all();
+    world.it.set_topic("a", 0);
+    world.it.ask(Command::TopicsDeleted(Vec::new()));
+    assert_eq!(starts(world, -1), []);
+    world.it.set_topic("a", 2);
+    world.join(0);
+    assert_eq!(starts(world, 1), [(0, 0), (1, 0)]);
+    assert_eq!(starts(world, -1), [(1, 0)]);
+
+    world.leave_all();
+    world.it.ask(share(ShareCommand::DeleteOffsets(None)));
+    world.carry_out_orders(-1);
+    world.join(0);
+    assert_eq!(starts(world, -1), [(0, -1), (1, -1)]);
+}
+
+#[test]
 fn assignment_is_balanced_and_sticky() {
     for partitions in [1, 2, 3, 7] {
         let mut world = World::new(partitions as i32);

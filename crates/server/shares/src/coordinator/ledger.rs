@@ -78,6 +78,11 @@ impl ShareCoordinator {
         offset <= self.replay_from
     }
 
+    /// The stored state of each share partition.
+    pub fn states(&self) -> impl Iterator<Item = (&ShareKey, &ShareState)> {
+        self.entries.iter().map(|(key, entry)| (key, &entry.current.state))
+    }
+
     fn replace(&mut self, key: &ShareKey, snapshot: Option<Snapshot>) {
         self.bytes -= self.entries.remove(key).map_or(0, |entry| entry.bytes(key));
         if let Some(current) = snapshot {

@@ -8,6 +8,7 @@
 //! The topic is not compacted. The state of a key is its last snapshot and the updates after it, so the log is needed
 //! only from the oldest of these snapshots.
 
+mod deleted;
 mod ledger;
 mod log_epoch;
 mod maintenance;
@@ -19,6 +20,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use deleted::DeletedRecords;
 pub use ledger::{Answer, Command, ShareCoordinator};
 pub use log_epoch::LogEpoch;
 pub use operation::Operation;

@@ -49,6 +49,11 @@ impl ShareCoordinator {
             return Err(ErrorCode::FencedStateEpoch);
         }
         let value = match operation {
+            Operation::Initialize { state_epoch, .. }
+                if entry.is_some_and(|it| is_repeated(it, state_epoch, order)) =>
+            {
+                None
+            }
             Operation::Initialize { state_epoch, start_offset } => {
                 let mut value = initialize(key, entry, soft, now, state_epoch, start_offset)?;
                 if let (Some(Value::Snapshot { snapshot, .. }), Some(id)) = (&mut value, order) {
@@ -78,6 +83,11 @@ impl ShareCoordinator {
     }
 }
 
+/// Whether this order has initialized the state already. A late copy of it must not erase the progress since.
+fn is_repeated(entry: &Entry, state_epoch: i32, order: Option<OrderId>) -> bool {
+    entry.current.state.state_epoch == state_epoch && entry.current.fence.is_some_and(|fence| Some(fence.id) == order)
+}
+
 fn initialize(
     key: &ShareKey,
     entry: Option<&Entry>,
@@ -104,6 +114,7 @@ fn initialize(
         start_offset,
         complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
         log_epoch: partition_epoch.filter(|_| start_offset > 0).map(LogEpoch::Reset),
+        deleted: stored.and_then(|it| it.deleted),
         batches: Vec::new(),
     };
     Ok(Some(snapshot(entry, state, now)))
@@ -137,7 +148,8 @@ fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
     // Kafka's replay takes the start offset of an update as it is, so the record has the resulting one.
     let header = stored.header_after(change);
     let batches = merge(&[], &change.batches, header.start_offset);
-    Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, ..header } }
+    let deleted = header.deleted.filter(|_| header.deleted != stored.deleted);
+    Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, ..header } }
 }
 
 fn snapshot(entry: Option<&Entry>, state: ShareState, now: Now) -> Value {

@@ -10,13 +10,13 @@ use types::{NO_OFFSET, Offset, TimestampMs};
 use wire::tags::SHARE_REPLAY_FROM_TAG;
 
 use super::order::Fence;
-use super::{LogEpoch, ShareKey, ShareState};
+use super::{DeletedRecords, LogEpoch, ShareKey, ShareState};
 use crate::{decode_batches, encode_batches};
 
 /// The only version of the values.
 const VALUE_VERSION: i16 = 0;
 /// An upper bound for a record and its batch header, without the group id and the state batches.
-const FRAME_BYTES: usize = 216;
+const FRAME_BYTES: usize = 244;
 /// The encoded size of a state batch.
 const BATCH_BYTES: usize = 20;
 const UNKNOWN_STATE: &str = "unknown delivery state";
@@ -91,6 +91,7 @@ impl ShareStateRecord {
                 if let Some(fence) = fence {
                     fence.append(&mut value.unknown_tags);
                 }
+                value.unknown_tags = DeletedRecords::append(state.deleted, value.unknown_tags);
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Update { snapshot_epoch, change } => {
@@ -100,7 +101,7 @@ impl ShareStateRecord {
                     start_offset: change.start_offset,
                     delivery_complete_count: change.complete_count,
                     state_batches: encode_batches!(change.batches, share_update_value),
-                    unknown_tags: LogEpoch::append(change.log_epoch, Default::default()),
+                    unknown_tags: change.to_tags(),
                 };
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
@@ -128,6 +129,7 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareSnapshotValue = decode_value(bytes)?;
     let state = ShareState {
         log_epoch: LogEpoch::from_tags(&value.unknown_tags),
+        deleted: DeletedRecords::from_tags(&value.unknown_tags),
         state_epoch: value.state_epoch,
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
@@ -146,6 +148,7 @@ fn update(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareUpdateValue = decode_value(bytes)?;
     let change = ShareState {
         log_epoch: LogEpoch::from_tags(&value.unknown_tags),
+        deleted: DeletedRecords::from_tags(&value.unknown_tags),
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
         complete_count: value.delivery_complete_count,

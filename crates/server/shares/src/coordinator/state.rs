@@ -4,8 +4,9 @@ use std::collections::BinaryHeap;
 use std::fmt;
 
 use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
+use wire::UnknownTags;
 
-use super::LogEpoch;
+use super::{DeletedRecords, LogEpoch};
 use crate::StateBatch;
 
 /// Names a share partition. Its text form selects the coordinator.
@@ -48,6 +49,8 @@ pub struct ShareState {
     pub complete_count: i32,
     /// Detects a truncation of the log. `None` if unknown.
     pub log_epoch: Option<LogEpoch>,
+    /// The records that were deleted before they were finished.
+    pub deleted: Option<DeletedRecords>,
     /// The states of records from the start offset on.
     pub batches: Vec<StateBatch>,
 }
@@ -60,12 +63,18 @@ impl Default for ShareState {
             start_offset: NO_OFFSET,
             complete_count: -1,
             log_epoch: None,
+            deleted: None,
             batches: Vec::new(),
         }
     }
 }
 
 impl ShareState {
+    /// Vltava's tagged fields of this state, for a request or a response.
+    pub fn to_tags(&self) -> UnknownTags {
+        DeletedRecords::append(self.deleted, LogEpoch::append(self.log_epoch, UnknownTags::default()))
+    }
+
     /// The state after a change. Nothing moves backwards, so a repeated or late write is harmless.
     pub(super) fn updated(&self, change: &ShareState) -> ShareState {
         let header = self.header_after(change);
@@ -85,6 +94,7 @@ impl ShareState {
             } else {
                 change.log_epoch.and(self.log_epoch.max(change.log_epoch))
             },
+            deleted: self.deleted.max(change.deleted),
             batches: Vec::new(),
         }
     }

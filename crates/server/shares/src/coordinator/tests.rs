@@ -129,6 +129,7 @@ fn write(start_offset: Offset, batches: Vec<StateBatch>) -> Operation {
         start_offset,
         complete_count: 0,
         log_epoch,
+        deleted: None,
         batches,
     })
 }
@@ -287,6 +288,38 @@ fn log_epoch_survives_reads_and_late_writes_but_not_a_write_without_one() {
     let change = ShareState { state_epoch: 3, start_offset: 9, log_epoch: Some(record_epoch(7)), ..Default::default() };
     it.ask(0, Operation::Write(change)).unwrap();
     assert_eq!(it.ask(0, Operation::Read(6)).unwrap().log_epoch, Some(record_epoch(7)));
+}
+
+#[test]
+fn deleted_records_survive_late_writes_resets_and_failovers() {
+    let mut it = Driver::new();
+    it.start(0);
+    let first = DeletedRecords::add(None, 5, 100, 0);
+    let second = DeletedRecords::add(Some(first), 2, 90, 0);
+    assert_eq!(second, DeletedRecords { first_ms: 100, last_ms: 101, count: 7 });
+    assert_eq!(
+        DeletedRecords::add(Some(second), 1, 200, 101),
+        DeletedRecords { first_ms: 200, last_ms: 200, count: 1 }
+    );
+    for deleted in [Some(first), Some(second), Some(first), None] {
+        it.ask(0, Operation::Write(ShareState { state_epoch: 2, deleted, ..ShareState::default() })).unwrap();
+    }
+    it.fail_over();
+    it.ask(0, Operation::Initialize { state_epoch: 3, start_offset: 9 }).unwrap();
+    it.idle();
+    it.fail_over();
+    assert_eq!(it.ask(0, Operation::Read(3)).unwrap().deleted, Some(second));
+}
+
+#[test]
+fn late_copy_of_an_order_for_an_added_partition_keeps_the_progress() {
+    let mut it = Driver::new();
+    let order = || Command::Ordered(key(0), Operation::Initialize { state_epoch: 2, start_offset: 0 }, OrderId(4, 50));
+    it.command(order()).unwrap();
+    it.ask(0, Operation::Read(3)).unwrap();
+    it.ask(0, write(7, Vec::new())).unwrap();
+    it.command(order()).unwrap();
+    assert_eq!(it.ask(0, Operation::Summary).unwrap().start_offset, 7);
 }
 
 #[test]

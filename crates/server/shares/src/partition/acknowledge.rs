@@ -93,8 +93,10 @@ impl<'a> Acknowledgements<'a> {
 }
 
 impl SharePartition {
-    /// Applies a member's acknowledgements. Offsets before the start offset are ignored. The response must wait for
-    /// the write whose number is returned.
+    /// Applies a member's acknowledgements. The response must wait for the write whose number is returned.
+    ///
+    /// Offsets before the start offset are ignored, unless their lock may have timed out. The member must learn that
+    /// its acknowledgement came too late, because the record can have a dead letter.
     pub fn acknowledge(
         &mut self,
         now: Now,
@@ -103,6 +105,9 @@ impl SharePartition {
     ) -> Result<u64, AcknowledgeError> {
         self.expire(now);
         let (start, options) = (self.start_offset(), self.options);
+        if let Some((first, ..)) = acknowledgements.runs().next().filter(|run| run.0 < start.min(self.timed_out_end)) {
+            return Err(AcknowledgeError::NotAcquired(first));
+        }
         let runs = || acknowledgements.runs().filter(|&(_, end, _)| end > start);
         for (first, end, kind) in runs() {
             if kind == AcknowledgeType::Renew && !options.allows_renewal {

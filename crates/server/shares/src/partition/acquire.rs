@@ -16,6 +16,8 @@ use super::{Owner, SharePartition};
 const MAX_OVERSHOOT: i64 = 10_000;
 /// The window, and the limit of a fetch, while the broker's memory for share partitions is used up.
 const LOW_MEMORY_LOCKS: i64 = 32;
+/// The ranges that stalled dead letters may keep behind the window. They also have to fit into that record.
+const MAX_STALLED_RANGES: usize = 10_000;
 
 /// A member's request for records.
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +127,12 @@ impl SharePartition {
         again.or_else(|| (self.delay.until.is_none() && self.free_locks(is_memory_low) > 0).then(|| self.ranges.end()))
     }
 
+    /// The first offset after the window, if that is full and has no record to deliver again.
+    pub fn blocked_at(&self) -> Option<Offset> {
+        let is_blocked = self.free_locks(false) <= 0 && !self.ranges.iter().any(|range| self.is_deliverable(range));
+        is_blocked.then(|| self.ranges.end())
+    }
+
     fn is_deliverable(&self, range: &Range) -> bool {
         range.state == State::Available && range.write <= self.stored
     }
@@ -132,9 +140,13 @@ impl SharePartition {
     /// How many new records fit into the window. Kafka's window includes final records. With a retry back-off they
     /// count once per range, or one failing record would stop the partition for all its back-offs.
     fn free_locks(&self, is_memory_low: bool) -> i64 {
+        let is_behind = |range: &&Range| range.state.is_final() || matches!(range.state, State::Archiving(_));
+        let allowed_behind = if self.are_letters_stalled && !is_memory_low { MAX_STALLED_RANGES } else { 0 };
+        let behind = self.ranges.iter().take(allowed_behind).take_while(is_behind).count();
+        let mut window = self.ranges.iter().skip(behind);
         let used = match self.options.backoff_ms {
-            0 => self.ranges.end() - self.ranges.start(),
-            _ => self.ranges.iter().map(|range| if range.state.is_final() { 1 } else { range.len() }).sum(),
+            0 => window.next().map_or(0, |first| self.ranges.end() - first.first),
+            _ => window.map(|range| if range.state.is_final() { 1 } else { range.len() }).sum(),
         };
         let limit = if is_memory_low { LOW_MEMORY_LOCKS } else { i64::MAX };
         self.options.max_locks.min(limit) - used
@@ -212,7 +224,10 @@ impl SharePartition {
     /// A record that crashes its consumer then takes no other record to the limit.
     fn isolation_limit(&self, range: &Range) -> Option<i64> {
         let (limit, count) = (i64::from(self.options.delivery_limit), i64::from(range.count));
+        if count > 0 && count + 1 >= limit {
+            return Some(1);
+        }
         let halvings = count - ((limit + 1) / 2).max(2) + 1;
-        (halvings > 0).then(|| if count + 1 >= limit { 1 } else { (range.original_len >> halvings.min(62)).max(1) })
+        (halvings > 0).then(|| (range.original_len >> halvings.min(62)).max(1))
     }
 }

@@ -140,6 +140,8 @@ pub struct Usage {
     pub ranges: usize,
     /// The records whose dead letters are not written yet.
     pub archiving: i64,
+    /// The final records among the in-flight ones.
+    pub finished: i64,
     /// The records whose locks have timed out so far.
     pub lock_timeouts: u64,
     /// The memory of the ranges, if acknowledgements split the acquired ones as far as possible.
@@ -155,6 +157,10 @@ pub struct SharePartition {
     stored: u64,
     delay: Delay,
     lock_timeouts: u64,
+    /// The offset after the last one whose lock has timed out.
+    timed_out_end: Offset,
+    /// The dead letters cannot be written at present.
+    are_letters_stalled: bool,
 }
 
 impl SharePartition {
@@ -174,7 +180,15 @@ impl SharePartition {
             ranges.extend_to(batch.first_offset, State::Available, 0);
             ranges.extend_to(batch.last_offset + 1, state, count);
         }
-        let mut partition = SharePartition { options, ranges, stored: 0, delay: Delay::default(), lock_timeouts: 0 };
+        let mut partition = SharePartition {
+            options,
+            ranges,
+            stored: 0,
+            delay: Delay::default(),
+            lock_timeouts: 0,
+            timed_out_end: 0,
+            are_letters_stalled: false,
+        };
         partition.configure(Now::default(), options);
         partition
     }
@@ -219,6 +233,7 @@ impl SharePartition {
         self.ranges.change_all(|range| match range.state {
             State::Acquired { until, .. } if until <= now.monotonic => {
                 self.lock_timeouts += range.len() as u64;
+                self.timed_out_end = self.timed_out_end.max(range.end);
                 Some(self.options.released(now, range.count))
             }
             State::BackingOff { until } if until <= now.monotonic => Some(State::Available),
@@ -236,21 +251,36 @@ impl SharePartition {
         self.ranges.change_all(|range| range.is_locked_by(owner).then(|| self.options.released(now, range.count)));
     }
 
-    /// Archives the deleted records that wait for a delivery. Locks and pending dead letters remain.
-    pub fn follow_log_start(&mut self, log_start: Offset) {
-        if log_start > self.start_offset() {
-            self.skip(self.start_offset(), log_start);
-            self.ranges.compact();
+    /// Archives the deleted records that wait for a delivery, and returns their number. Locks and pending dead letters
+    /// remain.
+    pub fn follow_log_start(&mut self, log_start: Offset) -> i64 {
+        if log_start <= self.start_offset() {
+            return 0;
         }
+        let deleted = self.skip(self.start_offset(), log_start);
+        self.ranges.compact();
+        deleted
     }
 
-    /// Archives the offsets before `end` that wait for a delivery, because they have no record to deliver.
-    fn skip(&mut self, first: Offset, end: Offset) {
+    /// Archives the offsets before `end` that wait for a delivery, because they have no record to deliver. Returns
+    /// their number.
+    fn skip(&mut self, first: Offset, end: Offset) -> i64 {
+        let mut skipped = 0;
         if first < end {
             self.ranges.extend_to(end, State::Available, 0);
-            let waits = |range: &Range| matches!(range.state, State::Available | State::BackingOff { .. });
-            self.ranges.change(first, end, |range| waits(range).then_some(State::Archived));
+            self.ranges.change(first, end, |range| {
+                let waits = matches!(range.state, State::Available | State::BackingOff { .. });
+                skipped += if waits { range.len() } else { 0 };
+                waits.then_some(State::Archived)
+            });
         }
+        skipped
+    }
+
+    /// While dead letters cannot be written, the window moves on without them. Otherwise it waits for them, so that
+    /// failing members cannot outrun the writer.
+    pub fn set_letters_stalled(&mut self, are_stalled: bool) {
+        self.are_letters_stalled = are_stalled;
     }
 
     /// The dead letters that are due, by offset.
@@ -320,6 +350,7 @@ impl SharePartition {
             in_flight: self.ranges.end() - self.ranges.start(),
             ranges,
             archiving: self.ranges.count(|state| matches!(state, State::Archiving(_))),
+            finished: self.ranges.count(State::is_final),
             lock_timeouts: self.lock_timeouts,
             bytes: (ranges + acquired as usize) * size_of::<Range>(),
         }

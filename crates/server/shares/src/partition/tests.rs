@@ -53,6 +53,55 @@ fn failing_records_are_isolated_as_in_kafka() {
 }
 
 #[test]
+fn last_attempt_has_one_record_with_any_delivery_limit() {
+    for delivery_limit in 2..=10 {
+        let options = Options { delivery_limit, has_dead_letters: true, ..Options::default() };
+        let mut partition = SharePartition::load(options, 0, &[]);
+        while let [(first, last, _)] = partition.fetch(0, request(1, 500), &log(1, 30))[..] {
+            partition.report(0, 1, first, last, if (first..=last).contains(&7) { Release } else { Accept });
+        }
+        assert_eq!(Vec::from_iter(partition.dead_letters().map(|it| it.offset)), [7], "limit {delivery_limit}");
+    }
+}
+
+#[test]
+fn accept_after_the_last_lock_has_timed_out_fails() {
+    let mut partition = SharePartition::load(Options { delivery_limit: 2, ..Options::default() }, 0, &[]);
+    partition.fetch(0, request(1, 1), &log(2, 1));
+    partition.report(0, 1, 0, 0, Release);
+    assert_eq!(partition.fetch(0, request(1, 1), &log(2, 1)), [(0, 0, 2)]);
+    assert_eq!(partition.report(30_000, 1, 0, 0, Accept), ErrorCode::InvalidRecordState);
+    assert_eq!(partition.start_offset(), 1);
+}
+
+#[test]
+fn stalled_dead_letters_do_not_stop_the_window_within_their_limit() {
+    for (are_stalled, rejects_every, expected) in [(false, 50, 2_000), (true, 50, 30_000), (true, 2, 12_000)] {
+        let mut partition = SharePartition::load(Options { has_dead_letters: true, ..Options::default() }, 0, &[]);
+        partition.set_letters_stalled(are_stalled);
+        let types: Vec<i8> = (0..1_000).map(|it| if it % rejects_every == 0 { Reject } else { Accept } as i8).collect();
+        while let [(first, last, _)] = partition.fetch(0, request(1, 1_000), &log(30, 1_000))[..] {
+            let batches = Acknowledgements::new(vec![(first, last, &types)], false).unwrap();
+            partition.acknowledge(Now::at_ms(0), 1, &batches).unwrap();
+        }
+        assert_eq!(partition.usage().in_flight, expected);
+        assert_eq!(partition.dead_letters().count() as i64, expected / rejects_every);
+    }
+}
+
+#[test]
+fn only_unfinished_records_count_as_deleted() {
+    let mut partition = SharePartition::load(Options::default(), 0, &[]);
+    partition.fetch(0, request(1, 10), &log(10, 10));
+    partition.report(0, 1, 1, 4, Accept);
+    partition.report(0, 1, 5, 6, Release);
+    assert_eq!([90, 90].map(|log_start| partition.follow_log_start(log_start)), [82, 0]);
+    partition.report(0, 1, 0, 0, Accept);
+    partition.release_all(Now::at_ms(0), 1);
+    assert_eq!(partition.follow_log_start(90), 3);
+}
+
+#[test]
 fn one_slow_record_stops_the_window_unless_the_group_has_a_backoff() {
     for (backoff_ms, expected) in [(0, 1_999), (10, 4_999)] {
         let mut partition = SharePartition::load(Options { backoff_ms, ..Options::default() }, 0, &[]);
@@ -146,6 +195,7 @@ struct Model {
     options: Options,
     log: Vec<LogBatch>,
     log_start: Offset,
+    timed_out_end: Offset,
     partition: SharePartition,
     records: Records,
     /// The write in flight, with the records that a new leader must find after it.
@@ -172,6 +222,7 @@ impl Model {
             options,
             log: Vec::new(),
             log_start: 0,
+            timed_out_end: 0,
             partition: SharePartition::load(options, 0, &[]),
             records: Records::new(),
             in_flight: None,
@@ -214,7 +265,10 @@ impl Model {
     fn pass(&mut self, ms: u64) {
         self.ms += ms;
         self.partition.expire(Now::at_ms(self.ms));
-        self.locked(|_, until| until <= self.ms).into_iter().for_each(|offset| self.apply(offset, 0, Release));
+        for offset in self.locked(|_, until| until <= self.ms) {
+            self.timed_out_end = self.timed_out_end.max(offset + 1);
+            self.apply(offset, 0, Release);
+        }
     }
 
     /// The members all read the log before the first one acquires.
@@ -250,7 +304,8 @@ impl Model {
         let kinds: Vec<_> = (0..=self.below(4)).map(|_| choices[self.below(8) as usize]).collect();
         let (types, end): (Vec<i8>, _) = (kinds.iter().map(|it| *it as i8).collect(), first + kinds.len() as i64);
         let batches = Acknowledgements::new(vec![(first, end - 1, &types)], true).unwrap();
-        let is_valid = (first.max(start)..end).all(|offset| held.contains(&offset));
+        let is_late = first < start.min(self.timed_out_end);
+        let is_valid = !is_late && (first.max(start)..end).all(|offset| held.contains(&offset));
         assert_eq!(self.partition.acknowledge(Now::at_ms(self.ms), owner, &batches).is_ok(), is_valid);
         (first..).zip(kinds).filter(|it| is_valid && it.0 >= start).for_each(|it| self.apply(it.0, owner, it.1));
     }
@@ -291,6 +346,7 @@ impl Model {
             0 => {
                 self.partition = SharePartition::load(self.options, self.stored.0, &self.stored.1);
                 (self.records, self.in_flight) = (self.durable.clone(), None);
+                self.timed_out_end = 0;
                 self.partition.restart_backoffs(Now::at_ms(self.ms));
                 for (offset, (record, count)) in self.durable.clone() {
                     if count > 0 && matches!(record, Record::Waiting { .. }) {

@@ -1,10 +1,11 @@
 //! DescribeShareGroupOffsets (90), versions 0–1: the start offsets of share groups. A partition without state has -1.
 //!
-//! Version notes: 1 adds the lag, which is the number of offsets that are not finished (KIP-1226).
+//! Version notes: 1 adds the lag, which is the number of offsets that are neither finished nor deleted (KIP-1226).
 //! Authorization: Describe on each group and topic. Without a list of topics, the others are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinators::share_partitions::LogEnd;
 use security::{Operation, Resource};
 use shares::coordinator::ShareKey;
 use types::{ErrorCode, NO_OFFSET, Str, Uuid};
@@ -13,7 +14,6 @@ use wire::describe_share_group_offsets_response::{Group, Partition, Topic};
 use wire::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
 use super::ask::{self, Error};
-use super::latest_offsets::latest_offsets;
 use crate::api::once::once;
 use crate::request::Context;
 
@@ -99,8 +99,12 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
         }
     }
     let wanted = lagging.iter().map(|it| it.0).collect();
-    let latest = latest_offsets(&context.node, wanted).await;
+    let broker = context.node.broker();
+    let list = |end| broker.share_partitions.log_offsets(&broker.coordinators, end, &wanted);
+    let (earliest, latest) = tokio::join!(biased; list(LogEnd::Earliest), list(LogEnd::Latest));
     for (place, finished, partition) in lagging {
+        // The stored start offset follows a deletion within seconds.
+        let finished = earliest.get(&place).map_or(finished, |start| finished.max(*start));
         partition.lag = latest.get(&place).map_or(-1, |end| end.saturating_sub(finished).max(0));
     }
 }

@@ -6,5 +6,4 @@ pub(crate) mod delete_offsets;
 pub(crate) mod describe;
 pub(crate) mod describe_offsets;
 pub(crate) mod heartbeat;
-mod latest_offsets;
 pub(crate) mod state;

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use shares::coordinator::{LogEpoch, Operation, OrderId, ShareKey, ShareState};
+use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
+use wire::tags::SHARE_LOAD_TAG;
 use wire::{
     delete_share_group_state_response as deleted, initialize_share_group_state_response as initialized,
     read_share_group_state_response as was_read, read_share_group_state_summary_response as summarized,
@@ -55,7 +56,7 @@ handler! {
     |state| {
         state_epoch: state.state_epoch,
         start_offset: state.start_offset,
-        unknown_tags: LogEpoch::append(state.log_epoch, Default::default()),
+        unknown_tags: state.to_tags(),
         state_batches: encode_batches!(state.batches, was_read)
     }
 }
@@ -68,6 +69,7 @@ handler! {
         start_offset: it.start_offset,
         complete_count: it.delivery_complete_count,
         log_epoch: LogEpoch::from_tags(&it.unknown_tags),
+        deleted: DeletedRecords::from_tags(&it.unknown_tags),
         batches,
     })),
     |_| {}
@@ -80,7 +82,7 @@ handler! {
 }
 
 handler! {
-    read_summary(ReadShareGroupStateSummaryRequest) -> summarized::ReadShareGroupStateSummaryResponse,
+    summarize(ReadShareGroupStateSummaryRequest) -> summarized::ReadShareGroupStateSummaryResponse,
     |it| Some(Operation::Summary),
     |state| {
         state_epoch: state.state_epoch,
@@ -88,6 +90,23 @@ handler! {
         start_offset: state.start_offset,
         delivery_complete_count: state.complete_count
     }
+}
+
+/// With Vltava's tagged field, a share coordinator asks this broker to load share partitions that it leads.
+pub(crate) async fn read_summary(
+    context: Context,
+    request: wire::ReadShareGroupStateSummaryRequest,
+) -> summarized::ReadShareGroupStateSummaryResponse {
+    let loads = request.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == SHARE_LOAD_TAG);
+    if !loads || context.require_cluster_action().is_err() {
+        return summarize(context, request).await;
+    }
+    for topic in &request.topics {
+        for it in &topic.partitions {
+            context.node.broker().share_partitions.load(&request.group_id, (topic.topic_id, it.partition));
+        }
+    }
+    summarized::ReadShareGroupStateSummaryResponse::default()
 }
 
 /// The results are in the order of the operations. `None` stands for an invalid one.

@@ -3,7 +3,7 @@
 //! Behaviour: records are acquired after the acknowledgements are stored, so that an idle member gets them first. The
 //! request waits for `MinBytes`, for at most `MaxWaitMs`, or until the next request of its session or connection. The
 //! response has the partitions that the request names, and those with records or an error. Acquired records are never
-//! withheld for a quota; the client is throttled afterwards.
+//! withheld for a quota; the client is throttled afterwards. With `MaxBytes` 0 it waits and gets no records, as on Kafka.
 //! Version notes: 2 adds the acquire mode (KIP-1206) and renewals (KIP-1222).
 //! Authorization: Read on the group and on each topic.
 
@@ -38,6 +38,8 @@ struct Fetch {
     epoch: i32,
     limits: FetchLimits,
     min_bytes: u32,
+    /// `MaxBytes` is positive. A quota can lower `limits.max_bytes` to 0, which still allows one batch.
+    takes_records: bool,
     /// The partitions to read, rotated so that none starves.
     sources: Vec<(PartitionId, Arc<Attachment>)>,
 }
@@ -143,7 +145,8 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         at_least_one: true,
         arrived: context.node.clock.monotonic(),
     };
-    Ok((Fetch { session, epoch, limits, min_bytes: request.min_bytes.max(0) as u32, sources }, applied, results))
+    let min_bytes = request.min_bytes.max(0) as u32;
+    Ok((Fetch { session, epoch, limits, min_bytes, takes_records: request.max_bytes > 0, sources }, applied, results))
 }
 
 /// What one pass over the partitions found, by increasing precedence.
@@ -164,8 +167,8 @@ impl Fetch {
         let (began, mut is_counted) = (now, false);
         while self.session.is_at(self.epoch) {
             is_counted = is_counted || self.count(context, now - began, now >= deadline);
-            let pass =
-                if now >= deadline || self.has_min_bytes() { self.acquire(limits, results) } else { Pass::Nothing };
+            let is_due = self.takes_records && (now >= deadline || self.has_min_bytes());
+            let pass = if is_due { self.acquire(limits, results) } else { Pass::Nothing };
             let until = match pass {
                 Pass::Complete => return,
                 Pass::Pending => longer_deadline,
@@ -249,6 +252,7 @@ fn respond(
             broker.share_partitions.count(id.0, |it| &it.failed_fetches);
         } else if let Some(topic) = broker.partitions.topic_by_id(id.0) {
             topic.counts().bytes_out.add(records.len() as u64);
+            context.count_fetched(&topic, records.len() as u64);
         }
         let Failure(acknowledge_code, acknowledge_error_message) = failures.remove(&id).unwrap_or(Failure::NONE);
         let (leader_id, leader_epoch) = hints.of(context, id, &[code, acknowledge_code]);

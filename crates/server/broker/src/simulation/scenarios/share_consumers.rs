@@ -32,8 +32,9 @@ pub(super) fn queue_in(mut world: World, group: Configs) -> World {
     world.set_configs(GROUP_RESOURCE, GROUP, group);
     let mut client = world.client("admin");
     world.complete(async move { sharer::subscribe(&mut client, &[TOPIC]).await });
-    world.write(A, "a");
-    world.write(A, "b");
+    let leader = world.registration().leader;
+    world.write(leader, "a");
+    world.write(leader, "b");
     world
 }
 
@@ -54,6 +55,17 @@ impl World {
             fields.iter().map(value).collect::<Vec<_>>().join(" ")
         };
         letters.into_iter().map(line).collect()
+    }
+
+    fn all_conditions(&self) -> Vec<String> {
+        [A, B, C].into_iter().flat_map(|broker| self.conditions(broker)).collect()
+    }
+
+    fn create_dead_letter_topic(&mut self, configs: Configs) {
+        let mut client = self.client("admin");
+        let configs = [configs, &[("errors.deadletterqueue.group.enable", "true")]].concat();
+        self.complete(async move { admin::create(&mut client, DEAD_LETTERS, 1, &configs).await });
+        self.settle();
     }
 
     pub(super) fn reset_share_offset(&mut self, start_offset: Offset) {
@@ -282,8 +294,9 @@ fn share_group_keeps_a_record_until_its_dead_letter_is_written() {
     world.set_configs(TOPIC_RESOURCE, DEAD_LETTERS, too_small);
     world.stop(A);
     world.restart(A);
-    assert_eq!(Member::new("two", world.registration().leader).fetch(world, &[]), "");
+    // No member fetches after the restart.
     assert_eq!(world.dead_letters(&[]), [""; 0]);
+    assert_eq!(world.all_conditions(), ["dead-letters-rejected"]);
     world.set_configs(TOPIC_RESOURCE, DEAD_LETTERS, &[("max.message.bytes", "400")]);
     assert_eq!(
         world.dead_letters(&["value", "topic", "partition", "offset", "group", "delivery.count", "message"]),
@@ -309,6 +322,86 @@ fn share_group_creates_its_dead_letter_topic_and_marks_deleted_records() {
     assert_eq!(member.fetch(world, &[(1, Reject)]), "3-3#1");
     member.fetch(world, &[(3, Reject)]);
     assert_eq!(world.dead_letters(&["offset", "value", "missing"]), ["0  -", "1  true", "3 d -"]);
+}
+
+#[test]
+fn share_dead_letter_is_written_in_a_form_that_its_topic_accepts() {
+    let small: Configs = &[("max.message.bytes", "500")];
+    // The topic's leader decompresses the letter, which fits only compressed.
+    let uncompressed: Configs = &[("max.message.bytes", "2000"), ("compression.type", "uncompressed")];
+    let compacted: Configs = &[("max.message.bytes", "500"), ("cleanup.policy", "compact")];
+    let punctual: Configs = &[
+        ("max.message.bytes", "500"),
+        ("message.timestamp.before.max.ms", "0"),
+        ("message.timestamp.after.max.ms", "0"),
+    ];
+    let plain = ["0 a - -", "2  too-large -", "3 c - -"];
+    let keyed = ["0 a - key", "2  too-large key,value", "3 c - key"];
+    for (configs, expected) in [(small, plain), (uncompressed, plain), (compacted, keyed), (punctual, plain)] {
+        let (world, mut member) = (&mut queue(&[], &[EARLIEST, TO_DEAD_LETTERS, COPY]), Member::new("one", A));
+        world.create_dead_letter_topic(configs);
+        let random = Random::seeded(1);
+        world.write(A, &String::from_iter((0..130).map(|_| format!("{:016x}", random.next_u64()))));
+        world.write(A, "c");
+        assert_eq!(member.fetch(world, &[]), "0-3#1");
+        member.fetch(world, &[(0, Reject), (1, Accept), (2, Reject), (3, Reject)]);
+        assert_eq!(world.dead_letters(&["offset", "value", "omitted", "placeholder"]), expected, "{configs:?}");
+        assert_eq!(world.all_conditions(), [""; 0]);
+    }
+}
+
+#[test]
+fn share_dead_letter_waits_for_its_isr_and_outlives_its_setting() {
+    let (world, mut member) = (&mut queue(&[], &[EARLIEST, TO_DEAD_LETTERS]), Member::new("one", A));
+    world.create_dead_letter_topic(&[("min.insync.replicas", "3")]);
+    member.fetch(world, &[]);
+    world.stop(C);
+    world.run_for(3_000);
+    assert_eq!(member.fetch(world, &[(0, Reject)]), "");
+    world.run_for(8_000);
+    assert!(world.conditions(A).contains(&"dead-letters-failing".to_owned()), "{:?}", world.conditions(A));
+    let mut client = world.client("admin");
+    let unset = [("errors.deadletterqueue.topic.name", "")];
+    world.complete(async move { sharer::configure(&mut client, GROUP_RESOURCE, GROUP, &unset).await });
+    world.restart(C);
+    world.settle();
+    assert_eq!(world.dead_letters(&["offset"]), ["0"]);
+    assert_eq!(world.all_conditions(), [""; 0]);
+}
+
+#[test]
+fn share_records_that_are_deleted_without_a_member_are_reported_by_any_coordinator() {
+    // One of these leaders is not the share coordinator.
+    for replicas in [[A, B, C], [B, C, A]] {
+        let world = &mut queue_in(cluster(&shape(2), &replicas, &[]), &[EARLIEST]);
+        let leader = replicas[0];
+        let mut member = Member::waiting("one", leader, 500);
+        assert_eq!(member.fetch(world, &[]), "0-1#1");
+        assert_eq!(member.fetch(world, &[(0, Accept)]), "");
+        drop(member);
+        world.replica(leader).unwrap().delete_records(1).unwrap();
+        world.run_for(6_000);
+        assert_eq!((world.all_conditions().len(), world.share_bytes(leader)), (0, 0));
+        world.replica(leader).unwrap().delete_records(2).unwrap();
+        world.run_for(6_000);
+        assert_eq!(world.all_conditions(), ["share-records-deleted"]);
+        for broker in replicas {
+            world.stop(broker);
+            world.restart(broker);
+            world.settle();
+            world.run_for(4_000);
+            assert_eq!(world.all_conditions(), ["share-records-deleted"]);
+        }
+    }
+}
+
+#[test]
+fn share_fetch_without_max_bytes_waits_and_gets_no_records() {
+    let (world, mut member) = (&mut queue(&[], &[EARLIEST]), Member::waiting("one", A, 2_000));
+    let before = world.clock.monotonic();
+    assert_eq!(member.fetch_with(world, &[], |it| it.max_bytes = 0), "");
+    assert_eq!((world.clock.monotonic() - before).as_secs(), 2);
+    assert_eq!(member.fetch(world, &[]), "0-1#1");
 }
 
 #[test]
@@ -399,8 +492,11 @@ fn share_dead_letter_waits_while_its_record_has_a_corrupt_offset() {
     flipped.into_iter().for_each(|bit| flip(world, A, 0, bit));
     assert_eq!(member.fetch_with(world, &[(3, Reject)], |it| it.max_records = 0), "");
     assert_eq!(world.dead_letters(&[]), [""; 0]);
+    world.run_for(4_000);
+    assert!(world.conditions(A).contains(&"dead-letter-copy-failing".to_owned()));
     flipped.into_iter().for_each(|bit| flip(world, A, 0, bit));
     assert_eq!(world.dead_letters(&["offset", "value"]), ["3 13"]);
+    assert!(!world.conditions(A).contains(&"dead-letter-copy-failing".to_owned()));
 }
 
 #[test]

@@ -5,11 +5,15 @@
 
 mod remote;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::table::queues::SHARE_STATE_FAILING;
+use conditions::{Condition, MAX_PER_NAME};
 use groups::{GroupCoordinator, ShareCommand, StateChange, StateFailures, StateOrder};
 use metadata::ClusterImage;
+use parking_lot::Mutex;
 use replicas::cluster::Cluster;
 use replicas::peers::BrokerClient;
 use shares::coordinator::{Answer, Command, Operation, OrderId, PartitionView, ShareKey, ShareState};
@@ -17,6 +21,7 @@ use tasks::Group;
 use tokio::time::Instant;
 use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
 
+use super::failing::Failing;
 use super::host::Host;
 use super::{ShareCoordinators, Terms, partition_of};
 
@@ -26,6 +31,9 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The operations of one list that run at once. The other connections stay free for acknowledgements.
 const MAX_CONCURRENT: usize = 32;
+/// A failure is reported for this long, unless an attempt succeeds. A group retries a failed order less often.
+const FAILURE_LASTS: Duration = Duration::from_secs(16);
+const ORDER_FAILURE_LASTS: Duration = Duration::from_secs(35);
 
 type StateResult = Result<ShareState, ErrorCode>;
 
@@ -38,6 +46,8 @@ pub struct Persister {
     cluster: Cluster,
     brokers: BrokerClient,
     background: Group,
+    /// The kinds of operation whose last attempt has failed in a share partition; at most `MAX_PER_NAME`.
+    failing: Mutex<BTreeMap<(ShareKey, &'static str), Failing>>,
 }
 
 impl Persister {
@@ -49,8 +59,14 @@ impl Persister {
         brokers: BrokerClient,
         background: Group,
     ) -> Arc<Persister> {
-        let persister =
-            Arc::new(Persister { coordinators: Arc::new(coordinators), node, cluster, brokers, background });
+        let persister = Arc::new(Persister {
+            coordinators: Arc::new(coordinators),
+            node,
+            cluster,
+            brokers,
+            background,
+            failing: Mutex::default(),
+        });
         persister.coordinators.world.persister.get_or_init(|| Arc::downgrade(&persister));
         persister
     }
@@ -96,16 +112,12 @@ impl Persister {
             let id = Some(OrderId(epoch, host.partition().high_watermark()));
             let is_wanted = || host.look(|_, soft| soft.awaits(&order));
             let results = persister.call_all(&operations_of(&order), id, &is_wanted).await;
-            let failures: StateFailures =
-                order.changes.keys().zip(results).filter_map(|(partition, result)| Some((*partition, result.err()?))).collect();
-            if let Some(code) = failures.values().next().filter(|_| is_wanted()) {
-                static LINE: observe::Seldom = observe::Seldom::new();
-                LINE.say(persister.coordinators.clock.monotonic(), |left_out| {
-                    let group = observe::escape::shortened(&order.group_id);
-                    tracing::warn!(group, %code, left_out, "cannot change a share group's state; check that __share_group_state \
-                        exists and has enough replicas in sync, and that vltava.offset.memory.bytes is not reached");
-                });
-            }
+            let failures: StateFailures = order
+                .changes
+                .keys()
+                .zip(results)
+                .filter_map(|(partition, result)| Some((*partition, result.err()?)))
+                .collect();
             host.tell(groups::Command::Share(order.group_id.clone(), ShareCommand::OrderDone(order, failures)));
         });
     }
@@ -144,6 +156,7 @@ impl Persister {
         while is_wanted() {
             let place = coordinator_of(&self.cluster.image(), &name);
             let moved = || self.cluster.wait_for(|image| coordinator_of(image, &name) != place);
+            let began = self.coordinators.clock.monotonic();
             let result = match place {
                 Some((number, leader)) if leader == self.node => {
                     self.ask_here(number, key.clone(), operation.clone(), order).await
@@ -156,6 +169,7 @@ impl Persister {
                 },
                 None => Err(ErrorCode::CoordinatorNotAvailable),
             };
+            self.note_attempt(key, operation, began, result.as_ref().err().copied());
             match result {
                 Err(code) if self.is_retriable(key, code) && tasks::now() >= deadline => break,
                 Err(code) if self.is_retriable(key, code) => {}
@@ -166,6 +180,44 @@ impl Persister {
             }
         }
         Err(ErrorCode::CoordinatorNotAvailable)
+    }
+
+    fn note_attempt(&self, key: &ShareKey, operation: &Operation, began: Duration, error: Option<ErrorCode>) {
+        let (action, lasts) = match operation {
+            // A summary succeeds while writes fail, and its caller gets the error.
+            Operation::Summary => return,
+            Operation::Initialize { .. } => ("the partition is not assigned: initializing", ORDER_FAILURE_LASTS),
+            Operation::Delete => ("deleting", ORDER_FAILURE_LASTS),
+            Operation::Read(_) => ("reading", FAILURE_LASTS),
+            Operation::Write(_) => ("writing", FAILURE_LASTS),
+        };
+        let mut all = self.failing.lock();
+        if error.is_none() && all.is_empty() {
+            return;
+        }
+        let key = &(key.clone(), action);
+        match error {
+            None | Some(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => drop(all.remove(key)),
+            Some(code) if all.len() < MAX_PER_NAME || all.contains_key(key) => {
+                let cause = format!("{action} its state fails with {code}");
+                let failing = Failing::after(all.get(key), began, self.coordinators.clock.monotonic(), lasts, cause);
+                all.insert(key.clone(), failing);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// The share partitions whose state this broker has failed to reach for some time.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let now = self.coordinators.clock.monotonic();
+        let image = self.cluster.image();
+        let mut all = self.failing.lock();
+        all.retain(|_, failing| !failing.is_over(now));
+        let lasting = all.iter().filter(|(_, failing)| failing.is_lasting()).filter_map(|((key, _), failing)| {
+            let topic = &image.topic_by_id(key.topic_id)?.name;
+            Some(SHARE_STATE_FAILING.because(&failing.cause).group(&key.group).partition(topic, key.partition))
+        });
+        lasting.collect()
     }
 
     fn is_retriable(&self, key: &ShareKey, code: ErrorCode) -> bool {

@@ -1,7 +1,7 @@
 //! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
 
 use replicas::peers::BrokerClient;
-use shares::coordinator::{LogEpoch, Operation, OrderId, ShareKey, ShareState};
+use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, NodeId};
 use wire::{
@@ -48,6 +48,7 @@ pub(super) async fn ask(
             (state.state_epoch, state.leader_epoch, state.start_offset) =
                 (it.state_epoch, *leader_epoch, it.start_offset);
             state.log_epoch = LogEpoch::from_tags(&it.unknown_tags);
+            state.deleted = DeletedRecords::from_tags(&it.unknown_tags);
             state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
         Operation::Write(change) => {
@@ -57,7 +58,7 @@ pub(super) async fn ask(
                 leader_epoch: change.leader_epoch,
                 start_offset: change.start_offset,
                 delivery_complete_count: change.complete_count,
-                unknown_tags: LogEpoch::append(change.log_epoch, Default::default()),
+                unknown_tags: change.to_tags(),
                 state_batches: encode_batches!(change.batches, write)
             );
         }

@@ -1,0 +1,199 @@
+//! The conditions of share groups and coordinators, and a redrive that meets records which its topic rejects.
+
+use serde_json::Value;
+use testkit::{BrokerProcess, TestCluster, eventually};
+
+use super::{LOOK_INTERVAL, Operator, start_node};
+
+const CREATE_DLQ: &str = "vltava topics create dlq.jobs --config errors.deadletterqueue.group.enable=true";
+const WORK: &str = "vltava consume jobs --share --group workers --follow";
+
+/// A node with the topic `jobs`, and the group `workers` whose dead letter topic does not exist yet.
+async fn queue() -> (BrokerProcess, Operator) {
+    let node = start_node(&[
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("group.share.min.record.lock.duration.ms", "1000"),
+    ])
+    .await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create jobs");
+    operator.configure("share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs");
+    (node, operator)
+}
+
+impl Operator {
+    fn configure(&self, settings: &str) {
+        self.run(&format!("vltava configs alter --group workers --set {settings}"));
+    }
+
+    fn reject_a_job(&self) {
+        self.run(&format!("echo job | vltava produce jobs && {WORK} --count 1 --ack reject"));
+    }
+
+    async fn wait_for_records(&self, topic: &str, count: usize) {
+        eventually(&format!("{topic} has {count} records"), async || {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.run(&format!("vltava consume {topic} --format '%o\\n'")).lines().count() == count
+        })
+        .await;
+    }
+
+    fn describe_workers(&self) -> Value {
+        serde_json::from_str(&self.run("vltava groups describe workers --json")).unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_wait_without_stopping_the_queue_until_each_command_frees_them() {
+    let (mut node, operator) = queue().await;
+    for name in ["jobs", "__dlq.jobs", "'dlq.a b'"] {
+        let output = operator
+            .try_run(&format!("vltava configs alter --group workers --set errors.deadletterqueue.topic.name={name}"));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("INVALID_CONFIG"), "{name}: {output:?}");
+    }
+    operator.configure("share.partition.max.record.locks=100");
+    operator.reject_a_job();
+    let condition = operator.wait_for("dead-letter-topic-missing").await;
+    assert_eq!(operator.describe_workers()["conditions"][0]["command"], condition["command"]);
+    for _ in 0..2 {
+        operator.run(&format!("seq 150 | vltava produce jobs && {WORK} --count 150"));
+    }
+    operator.run_command(&condition);
+    operator.wait_for_records("dlq.jobs", 1).await;
+
+    operator.run("vltava configs alter --topic dlq.jobs --set max.message.bytes=100");
+    operator.reject_a_job();
+    operator.run_command(&operator.wait_for("dead-letters-rejected").await);
+    operator.wait_for_records("dlq.jobs", 2).await;
+
+    operator.run("vltava topics delete dlq.jobs");
+    operator.reject_a_job();
+    operator.run("vltava configs alter --group workers --delete errors.deadletterqueue.topic.name");
+    node.stop();
+    node.start().await;
+    operator.run_all_commands(&operator.wait_for("dead-letter-topic-unusable").await);
+    operator.wait_for_records("dlq.jobs", 1).await;
+    operator.wait_until_cleared("dead-letter-topic-unusable").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_that_reads_its_own_dead_letters_does_not_loop() {
+    let (_node, operator) = queue().await;
+    operator.run(CREATE_DLQ);
+    operator.run("echo job | vltava produce dlq.jobs");
+    let _worker = operator.spawn("vltava consume dlq.jobs --share --group workers --follow --ack reject");
+    let condition = operator.wait_for("dead-letter-loop").await;
+    operator.wait_for_records("dlq.jobs", 2).await;
+    operator.run_all_commands(&condition);
+    operator.wait_until_cleared("dead-letter-loop").await;
+    operator.run("echo job | vltava produce dlq.jobs");
+    operator.wait_for_records("dlq.jobs.failed", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_start_when_the_feature_is_upgraded() {
+    let (_node, operator) = queue().await;
+    operator.run(CREATE_DLQ);
+    operator.run("vltava features downgrade share.version=1");
+    let _worker = operator.spawn(&format!("{WORK} --ack reject"));
+    operator.run_command(&operator.wait_for("dead-letters-disabled").await);
+    operator.wait_until_cleared("dead-letters-disabled").await;
+    operator.run("echo job | vltava produce jobs");
+    operator.wait_for_records("dlq.jobs", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_jobs_are_no_lag_and_are_reported_until_they_are_dismissed() {
+    const NAME: &str = "share-records-deleted";
+    let (_node, operator) = queue().await;
+    operator.run(&format!("echo first | vltava produce jobs && {WORK} --count 1 && seq 99 | vltava produce jobs"));
+    for (before, deleted, lag) in [(91, "90", 9), (95, "4", 5)] {
+        operator.run(&format!("vltava topics delete-records jobs:0={before}"));
+        assert_eq!(operator.describe_workers()["groups"][0]["offsets"][0]["lag"], lag);
+        let condition = operator.wait_for(NAME).await;
+        assert_eq!(condition["values"]["records"], deleted);
+        operator.run_command(&condition);
+        // An older command does not take the dismissal back.
+        operator.configure("vltava.share.deleted.records.dismissed.ms=1");
+        operator.wait_until_cleared(NAME).await;
+    }
+    assert_eq!(operator.run(&format!("{WORK} --count 1")), "95\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_window_moves_after_the_command() {
+    let (_node, operator) = queue().await;
+    operator.configure(
+        "share.partition.max.record.locks=100 --set share.record.lock.duration.ms=1000 \
+         --set vltava.share.retry.backoff.ms=3600000",
+    );
+    operator.run("seq 100 | vltava produce jobs && echo last | vltava produce jobs");
+    operator.run(&format!("{WORK} --count 100 --ack release"));
+    let _worker = operator.spawn(WORK);
+    operator.run_command(&operator.wait_for("share-window-blocked").await);
+    operator.wait_until_cleared("share-window-blocked").await;
+    eventually("the last job is done", async || operator.describe_workers()["groups"][0]["offsets"][0]["lag"] == 100)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_below_the_minimum_isr_are_named_and_continue_after_the_commands() {
+    let mut cluster = TestCluster::separate(1, 2).start().await;
+    let operator = Operator::of(cluster.bootstrap_servers());
+    let replicated = "--replica-assignment 1:2 --config min.insync.replicas=2";
+    operator.run(&format!("vltava topics create __share_group_state {replicated} && {CREATE_DLQ} {replicated}"));
+    operator.run("vltava topics create __consumer_offsets --replica-assignment 1 --config cleanup.policy=compact");
+    operator.run("vltava topics create jobs --replica-assignment 1 && echo job | vltava produce jobs");
+    operator.configure("share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs");
+    cluster.stop(2).await;
+    let _worker = operator.spawn(&format!("{WORK} --ack reject"));
+    let unassigned = operator.wait_for("share-state-failing").await;
+    assert_eq!((&unassigned["subject"]["group"], &unassigned["subject"]["topic"]), (&"workers".into(), &"jobs".into()));
+    operator.run_all_commands(&operator.wait_for("coordinator-failing").await);
+    operator.run_all_commands(&operator.wait_for("dead-letters-failing").await);
+    operator.wait_for_records("dlq.jobs", 1).await;
+    for name in ["share-state-failing", "coordinator-failing", "dead-letters-failing"] {
+        operator.wait_until_cleared(name).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compacted_share_state_gets_its_policy_back() {
+    let (_node, operator) = queue().await;
+    operator.run("vltava topics create __share_group_state --config cleanup.policy=compact");
+    operator.run_command(&operator.wait_for("share-state-compacted").await);
+    operator.wait_until_cleared("share-state-compacted").await;
+    operator.run(&format!("echo job | vltava produce jobs && {WORK} --count 1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn letters_in_a_compacted_topic_have_unique_keys_and_their_copies_are_sent_back() {
+    let (_node, operator) = queue().await;
+    operator.run(&format!("{CREATE_DLQ} --config cleanup.policy=compact"));
+    operator.configure("errors.deadletterqueue.copy.record.enable=true");
+    operator.run(&format!("seq 2 | vltava produce jobs --key same && {WORK} --count 2 --ack reject"));
+    operator.wait_for_records("dlq.jobs", 2).await;
+    assert_eq!(operator.run("vltava consume dlq.jobs --format '%k\\n' | sort -u | wc -l").trim(), "2");
+    operator.run("vltava topics delete-records jobs:0=2 && vltava groups redrive workers --execute --use-copies");
+    assert_eq!(operator.run("vltava consume jobs --format '%k=%s '"), "same=1 same=2 ");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redrive_compresses_keeps_its_progress_and_passes_one_record() {
+    let (_node, operator) = queue().await;
+    operator.run(CREATE_DLQ);
+    // The first job does not fit into the lowered limit, and the second fits only compressed.
+    let jobs = "head -c 3000 /dev/urandom | base64 -w 0; echo; printf '%05000d\\n' 0; seq 3";
+    operator.run(&format!("({jobs}) | vltava produce jobs && {WORK} --count 5 --ack reject"));
+    operator.wait_for_records("dlq.jobs", 5).await;
+    operator.run("vltava configs alter --topic jobs --set max.message.bytes=1000");
+    for _ in 0..2 {
+        let output = operator.try_run("vltava groups redrive workers --execute");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("--skip 0:0 continues"), "{output:?}");
+        operator.wait_for_records("jobs", 9).await;
+    }
+    assert!(operator.run("vltava groups redrive workers --execute --skip 0:0").contains("1 dead letter skipped"));
+    assert!(operator.run("vltava groups redrive workers --execute").contains("no records to send"));
+    operator.wait_for_records("jobs", 9).await;
+}

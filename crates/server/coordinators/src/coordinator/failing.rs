@@ -1,0 +1,54 @@
+//! `Failing`: a run of failed attempts that different requests or tasks make, so that no one retry loop sees it.
+
+use std::time::Duration;
+
+/// A shorter run is routine, as during an election.
+const MIN_DURATION: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Debug)]
+pub(super) struct Failing {
+    since: Duration,
+    last: Duration,
+    /// The run is over if no attempt fails until then.
+    until: Duration,
+    pub(super) cause: String,
+}
+
+impl Failing {
+    /// Adds an attempt that ran from `began` to `now`. `next_within` is the longest time to the next one.
+    pub(super) fn after(
+        earlier: Option<&Failing>,
+        began: Duration,
+        now: Duration,
+        next_within: Duration,
+        cause: String,
+    ) -> Failing {
+        let since = earlier.filter(|it| !it.is_over(began)).map_or(began, |it| it.since.min(began));
+        Failing { since, last: now, until: now + next_within, cause }
+    }
+
+    pub(super) fn is_over(&self, now: Duration) -> bool {
+        now > self.until
+    }
+
+    pub(super) fn is_lasting(&self) -> bool {
+        self.last >= self.since + MIN_DURATION
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failures_that_follow_each_other_last() {
+        let run = |times: &[u64]| {
+            let times = times.iter().map(|it| Duration::from_secs(*it));
+            let add = |run: Option<Failing>, at| {
+                Some(Failing::after(run.as_ref(), at, at, Duration::from_secs(10), String::new()))
+            };
+            times.fold(None, add).is_some_and(|run| run.is_lasting())
+        };
+        assert_eq!([run(&[0]), run(&[0, 3]), run(&[0, 3, 6]), run(&[0, 20, 22])], [false, false, true, false]);
+    }
+}

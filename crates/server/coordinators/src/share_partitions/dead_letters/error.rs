@@ -1,0 +1,70 @@
+//! Why dead letters cannot be written, and the condition for each cause.
+
+use batch::BatchError;
+use conditions::Condition;
+use conditions::table::queues::{
+    DEAD_LETTER_COPY_FAILING, DEAD_LETTER_TOPIC_MISSING, DEAD_LETTER_TOPIC_UNUSABLE, DEAD_LETTERS_FAILING,
+    DEAD_LETTERS_REJECTED,
+};
+use types::{ErrorCode, Offset};
+
+use super::target::InvalidName;
+
+/// The default of `max.message.bytes`, which any letter without a copy fits into.
+const ENOUGH_BYTES: usize = 1_048_588;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeadLetterError {
+    #[error("errors.deadletterqueue.topic.name was removed after the records had failed")]
+    Unset,
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    #[error("the topic is a read-only copy that a mirror maintains")]
+    ReadOnly,
+    #[error("the topic does not exist, and errors.deadletterqueue.auto.create.topics.enable is false")]
+    NoTopic,
+    #[error("the topic does not exist, and creating it failed with {0}")]
+    Create(ErrorCode),
+    #[error("the topic lacks errors.deadletterqueue.group.enable=true")]
+    NotEnabled,
+    #[error("a letter without a copy exceeds the topic's max.message.bytes of {0}")]
+    TooLarge(usize),
+    #[error("reading offset {0} failed with {1}")]
+    Read(Offset, ErrorCode),
+    #[error("the record is being downloaded from the object store")]
+    Downloading,
+    #[error("reading the leader epochs of the record's partition failed with {0}")]
+    Epochs(ErrorCode),
+    #[error("the letters cannot be encoded: {0}")]
+    Batch(#[from] BatchError),
+    #[error("the write failed with {0}")]
+    Produce(ErrorCode),
+}
+
+impl DeadLetterError {
+    /// Whether only an operator can end it.
+    pub(super) fn is_lasting(&self) -> bool {
+        match self {
+            Self::Unset | Self::Name(_) | Self::ReadOnly | Self::NoTopic | Self::NotEnabled | Self::TooLarge(_) => true,
+            Self::Produce(code) => *code == ErrorCode::TopicAuthorizationFailed,
+            Self::Create(code) => !code.is_retriable(),
+            Self::Read(..) | Self::Downloading | Self::Epochs(_) | Self::Batch(_) => false,
+        }
+    }
+
+    /// `other` is a topic name to suggest.
+    pub(super) fn condition(&self, other: &str) -> Condition {
+        let rejected = |setting: &str| DEAD_LETTERS_REJECTED.because(self).with("setting", setting);
+        match self {
+            Self::Unset | Self::Name(_) | Self::ReadOnly => {
+                DEAD_LETTER_TOPIC_UNUSABLE.because(self).with("other", other)
+            }
+            Self::NoTopic => DEAD_LETTER_TOPIC_MISSING.because(self),
+            Self::Create(_) if self.is_lasting() => DEAD_LETTER_TOPIC_MISSING.because(self),
+            Self::NotEnabled => rejected("errors.deadletterqueue.group.enable=true"),
+            Self::TooLarge(_) => rejected(&format!("max.message.bytes={ENOUGH_BYTES}")),
+            Self::Read(..) | Self::Downloading => DEAD_LETTER_COPY_FAILING.because(self),
+            Self::Create(_) | Self::Epochs(_) | Self::Batch(_) | Self::Produce(_) => DEAD_LETTERS_FAILING.because(self),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Writes dead letters (KIP-1191). A record is archived only after the dead letter topic has acknowledged its letter
+//! with `acks=all`.
+//!
+//! A letter that the topic rejects is written in a simpler form. If no form helps, the record stays in flight, a
+//! condition names the cause, and the partition's window moves on without it.
+
+mod error;
+mod letters;
+mod originals;
+mod target;
+
+pub use target::check_dead_letter_topic;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use conditions::Condition;
+use conditions::table::queues::{DEAD_LETTER_LOOP, DEAD_LETTERS_FAILING};
+use shares::partition::DeadLetter;
+use types::{Backoff, ErrorCode, Str};
+
+use super::LedPartition;
+use error::DeadLetterError;
+use letters::{Form, Letters};
+
+/// The letters of one batch.
+const MAX_LETTERS: usize = 1_000;
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// How long a loop is reported after its last letter.
+const LOOP_LASTS: Duration = Duration::from_mins(5);
+
+const NEW_TOPIC_CONFIGS: [(&str, &str); 2] =
+    [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "LogAppendTime")];
+
+impl LedPartition {
+    pub(super) async fn write_dead_letters(&self) -> Infallible {
+        let conditions = &self.shares.parts.client.conditions;
+        let mut retry = conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
+        let hanging = conditions.raiser();
+        let mut topic = Str::EMPTY;
+        loop {
+            let config = self.state.lock().config.clone();
+            // Records that failed before the setting was removed still go to that topic.
+            if !config.dead_letter_topic.is_empty() {
+                topic = config.dead_letter_topic;
+            }
+            let due: Option<Vec<_>> =
+                self.state.lock().machine.as_ref().map(|it| it.dead_letters().take(MAX_LETTERS).collect());
+            let Some(due) = due.filter(|due| !due.is_empty()) else {
+                self.change(|machine, _| machine.set_letters_stalled(false));
+                retry.succeeded();
+                self.archiver.notified().await;
+                continue;
+            };
+            if retry.failures() == 0 {
+                hanging
+                    .raise(self.about(DEAD_LETTERS_FAILING.because("the write does not end")).with("target", &topic));
+            }
+            match Box::pin(self.write_batch(&topic, config.copies_records, &due)).await {
+                Ok(letters) => {
+                    self.shares.metrics.count_dead_letters(&self.key.group, Some(letters.written));
+                    if letters.written < letters.handled {
+                        self.note_loop(&topic);
+                    }
+                    self.change(|machine, _| machine.archive(&due[..letters.handled]));
+                    retry.succeeded();
+                    hanging.clear();
+                }
+                Err(error) => {
+                    let condition = self.about(error.condition(&self.other_topic(&topic))).with("target", &topic);
+                    let delay = if error.is_lasting() { retry.lasting(condition) } else { retry.passing(condition) };
+                    hanging.clear();
+                    let is_download = matches!(error, DeadLetterError::Downloading);
+                    if !is_download {
+                        self.note_failure();
+                    }
+                    tasks::sleep(if is_download { MIN_BACKOFF } else { delay }).await;
+                }
+            }
+        }
+    }
+
+    fn note_failure(&self) {
+        self.shares.metrics.count_dead_letters(&self.key.group, None);
+        self.change(|machine, _| machine.set_letters_stalled(true));
+        // This ends the retries if the group was deleted.
+        self.state.lock().reads_requested += 1;
+        self.writer.notify_one();
+    }
+
+    /// The broker keeps this, because the share partition is unloaded when its last worker leaves.
+    fn note_loop(&self, topic: &Str) {
+        let condition = DEAD_LETTER_LOOP.because(DEAD_LETTER_LOOP.usual_cause).group(&self.key.group);
+        let condition = condition.with("target", topic).with("other", self.other_topic(topic));
+        let until = self.shares.parts.clock.monotonic() + LOOP_LASTS;
+        let mut loops = self.shares.loops.lock();
+        if loops.len() < conditions::MAX_PER_NAME || loops.contains_key(&self.key.group) {
+            loops.insert(self.key.group.clone(), Loop { topic: topic.clone(), until, condition });
+        }
+    }
+
+    /// Writes the first of these letters.
+    async fn write_batch(&self, topic: &Str, copies: bool, due: &[DeadLetter]) -> Result<Letters, DeadLetterError> {
+        let parts = &self.shares.parts;
+        if parts.target(topic, self.key.partition)?.is_none() {
+            let own = |key: &str| parts.settings.explicit(key).map_or(-1, |_| parts.settings.get_int(key));
+            let replicas = own("default.replication.factor") as i16;
+            let created = parts.client.create_topic(topic, own("num.partitions"), replicas, &NEW_TOPIC_CONFIGS).await;
+            created.map_err(DeadLetterError::Create)?;
+        }
+        let target = parts.target(topic, self.key.partition)?.ok_or(DeadLetterError::NoTopic)?;
+        let _permit = self.shares.dead_letter_writes.acquire().await;
+        let mut form = Form::new(copies, parts.takes_dead_letters(self.partition.topic_name()), due.len());
+        loop {
+            let build = || self.build(due, &form, &target);
+            // Reading the records needs the disk, and decompresses.
+            let letters = if form.reads() { tasks::block_in_place(|| parts.work.in_turn(build)) } else { build() }?;
+            let result = match &letters.batch {
+                None => Ok(0),
+                // Another broker would close the connection after a very large request.
+                Some(batch) if batch.len() > target.max_bytes => Err(ErrorCode::MessageTooLarge),
+                Some(batch) => parts.client.produce(target.topic_id, target.partition, batch.clone()).await,
+            };
+            match result {
+                Ok(_) => return Ok(letters),
+                Err(code) if form.simplify(code, &letters) => {}
+                Err(ErrorCode::MessageTooLarge) => return Err(DeadLetterError::TooLarge(target.max_bytes)),
+                Err(code) => return Err(DeadLetterError::Produce(code)),
+            }
+        }
+    }
+}
+
+/// A group whose dead letters would return to a topic that they have come from.
+pub(super) struct Loop {
+    pub(super) topic: Str,
+    pub(super) until: Duration,
+    pub(super) condition: Condition,
+}

@@ -1,0 +1,79 @@
+//! Reads the records that have failed, by ascending offsets.
+
+use std::iter::Peekable;
+
+use batch::{BatchView, DecompressionLimit, Record, Records};
+use replicas::partition::{Isolation, Partition};
+use types::{ErrorCode, Offset};
+
+use super::DeadLetterError;
+use crate::share_partitions::scan;
+
+/// Limits the memory for decoding a record.
+const MAX_HEADERS: i32 = 500_000;
+
+/// What the log has at an offset.
+pub(super) enum Original {
+    Found(Record),
+    /// Retention or compaction has removed it.
+    Deleted,
+    /// Its batch is intact, but cannot be decoded within the broker's limits. No repair changes that.
+    Unreadable,
+}
+
+pub(super) struct Originals<'p> {
+    partition: &'p Partition,
+    /// The offset after the last batch that was read.
+    end: Offset,
+    /// Its remaining records, or `None` if they cannot be decoded.
+    records: Option<Peekable<Records>>,
+}
+
+impl<'p> Originals<'p> {
+    pub(super) fn of(partition: &'p Partition) -> Originals<'p> {
+        Originals { partition, end: 0, records: None }
+    }
+
+    pub(super) fn find(&mut self, offset: Offset) -> Result<Original, DeadLetterError> {
+        if offset >= self.end && !self.read(offset)? {
+            return Ok(Original::Deleted);
+        }
+        let Some(records) = &mut self.records else { return Ok(Original::Unreadable) };
+        while records.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < offset)).is_some() {}
+        Ok(match records.next_if(|it| !it.as_ref().is_ok_and(|it| it.offset > offset)) {
+            Some(Ok(record)) => Original::Found(record),
+            None => Original::Deleted,
+            Some(Err(_)) => {
+                self.records = None;
+                Original::Unreadable
+            }
+        })
+    }
+
+    /// Reads the batch with this offset, or a later one. Returns false if there is none.
+    fn read(&mut self, offset: Offset) -> Result<bool, DeadLetterError> {
+        let partition = self.partition;
+        let failed = |code| DeadLetterError::Read(offset, code);
+        if !(partition.log_start()..partition.log_end()).contains(&offset) {
+            return Ok(false);
+        }
+        let read = scan::read(partition, offset, 1, true, Isolation::Uncommitted).map_err(failed)?;
+        if offset >= read.high_watermark {
+            // A new leader's high watermark can lag.
+            return Err(failed(ErrorCode::OffsetNotAvailable));
+        }
+        if read.data.is_none() && partition.is_remote(offset) {
+            return Err(DeadLetterError::Downloading);
+        }
+        let Some(data) = read.data else {
+            return scan::check_empty(partition, offset..offset + 1).map(|()| false).map_err(failed);
+        };
+        scan::check_first(partition, &data, offset..read.high_watermark).map_err(failed)?;
+        let bytes = data.read().map_err(|_| failed(ErrorCode::KafkaStorageError))?;
+        let batch = BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc().map(|()| batch));
+        self.end = batch.map_err(|_| failed(ErrorCode::CorruptMessage))?.header().next_offset();
+        let records = Records::with_limit(&bytes, DecompressionLimit::for_stored(bytes.len()));
+        self.records = records.ok().map(|records| records.limit_headers(MAX_HEADERS).peekable());
+        Ok(true)
+    }
+}

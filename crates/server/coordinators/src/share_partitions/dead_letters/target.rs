@@ -1,0 +1,101 @@
+//! The dead letter topic: which names are valid, and where a partition's letters go.
+
+use config::{Settings, TopicOptions};
+use metadata::{ClusterImage, ConfigResource};
+use replicas::live_config::{LiveConfig, is_enabled, set_for};
+use types::{InvalidTopicName, Str, Uuid};
+
+use super::DeadLetterError;
+use crate::share_partitions::{LedPartition, ShareParts};
+
+const MAX_NAME_BYTES: usize = 249;
+
+/// A partition of the dead letter topic.
+pub(super) struct Target {
+    pub(super) name: Str,
+    pub(super) topic_id: Uuid,
+    pub(super) partition: i32,
+    pub(super) max_bytes: usize,
+    pub(super) is_compacted: bool,
+}
+
+/// Why no dead letter can be written to a topic of this name.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidName {
+    #[error(transparent)]
+    Illegal(#[from] InvalidTopicName),
+    #[error("the name must not start with '__', which is reserved for internal topics")]
+    Internal,
+    #[error("the name must start with '{0}', the brokers' errors.deadletterqueue.topic.name.prefix")]
+    Prefix(String),
+}
+
+fn prefix(image: &ClusterImage, settings: &Settings) -> String {
+    let live = LiveConfig::of(image, settings.node_id());
+    live.layers(settings).value("errors.deadletterqueue.topic.name.prefix").unwrap_or_default().trim().to_owned()
+}
+
+/// Checks a value of `errors.deadletterqueue.topic.name` that is not empty, with a broker's settings.
+pub fn check_dead_letter_topic(name: &str, image: &ClusterImage, settings: &Settings) -> Result<(), InvalidName> {
+    types::validate_topic_name(name)?;
+    let prefix = prefix(image, settings);
+    if name.starts_with("__") {
+        Err(InvalidName::Internal)
+    } else if !name.starts_with(&prefix) {
+        Err(InvalidName::Prefix(prefix))
+    } else {
+        Ok(())
+    }
+}
+
+impl ShareParts {
+    /// Where the letters of a partition with this number go. `None` if the topic must be created first.
+    pub(super) fn target(&self, name: &Str, source: i32) -> Result<Option<Target>, DeadLetterError> {
+        if name.is_empty() {
+            return Err(DeadLetterError::Unset);
+        }
+        let image = self.cluster.image();
+        check_dead_letter_topic(name, &image, &self.settings)?;
+        let live = LiveConfig::of(&image, self.settings.node_id());
+        let layers = live.layers(&self.settings);
+        let Some(topic) = image.topic(name) else {
+            let creates = layers.value("errors.deadletterqueue.auto.create.topics.enable").unwrap_or_default();
+            return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
+        };
+        if image.read_only_topic(name).is_some() {
+            return Err(DeadLetterError::ReadOnly);
+        }
+        let options = TopicOptions::resolve(&set_for(&image, &ConfigResource::topic(name)), |key| layers.value(key));
+        if !options.errors_deadletterqueue_group_enable {
+            return Err(DeadLetterError::NotEnabled);
+        }
+        Ok(Some(Target {
+            name: name.clone(),
+            topic_id: topic.id,
+            partition: source % topic.partitions.len().max(1) as i32,
+            max_bytes: options.max_message_bytes as usize,
+            is_compacted: options.cleanup_policy.compact,
+        }))
+    }
+
+    pub(super) fn takes_dead_letters(&self, topic: &str) -> bool {
+        is_enabled(&self.cluster.image(), &topic.into(), "errors.deadletterqueue.group.enable")
+    }
+}
+
+impl LedPartition {
+    /// A name for a dead letter topic in place of this one.
+    pub(super) fn other_topic(&self, unusable: &str) -> String {
+        const SUFFIX: &str = ".failed";
+        let image = self.shares.parts.cluster.image();
+        let prefix = prefix(&image, &self.shares.parts.settings);
+        let prefix = if prefix.is_empty() { "dlq." } else { &prefix };
+        let source = self.partition.topic_name();
+        let mut name = format!("{prefix}{}", source.strip_prefix(prefix).unwrap_or(source));
+        name.truncate(name.floor_char_boundary(MAX_NAME_BYTES - SUFFIX.len()));
+        if name == unusable || name == source || image.read_only_topic(&name).is_some() {
+            name += SUFFIX;
+        }
+        name
+    }
+}

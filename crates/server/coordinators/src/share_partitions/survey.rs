@@ -1,0 +1,111 @@
+//! The conditions that follow from the state of share partitions.
+
+use std::time::Duration;
+
+use conditions::Condition;
+use conditions::table::nodes::LIMIT_REACHED;
+use conditions::table::queues::{
+    DEAD_LETTERS_DISABLED, SHARE_RECORDS_DELETED, SHARE_STATE_COMPACTED, SHARE_WINDOW_BLOCKED,
+};
+use metadata::ConfigResource;
+use types::SHARE_GROUP_STATE;
+
+use super::group_config::{GroupConfig, dismissed_ms};
+use super::{LedPartition, SharePartitions};
+
+/// The window of a worker that has crashed moves when its locks time out. That is routine, so the condition waits longer.
+const AFTER_LOCK: Duration = Duration::from_secs(3);
+const MAX_SESSIONS_KEY: &str = "group.share.max.share.sessions";
+
+impl SharePartitions {
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let now = self.parts.clock.monotonic();
+        let mut found = self.deleted_records();
+        found.extend(self.compacted_state());
+        let all: Vec<_> = self.led.lock().values().cloned().collect();
+        found.extend(all.iter().flat_map(|led| [led.blocked_window(now), led.disabled_letters()]).flatten());
+        let mut loops = self.loops.lock();
+        loops.retain(|group, it| now < it.until && GroupConfig::of(&self.parts, group).dead_letter_topic == it.topic);
+        found.extend(loops.values().map(|it| it.condition.clone()));
+        let limit = self.parts.settings.get_int(MAX_SESSIONS_KEY) as usize;
+        if self.sessions.lock().len() >= limit {
+            let condition = LIMIT_REACHED.because(format_args!("all {limit} share sessions are in use"));
+            found
+                .push(condition.key(MAX_SESSIONS_KEY).with("flags", format!("--set {MAX_SESSIONS_KEY}={}", 2 * limit)));
+        }
+        found
+    }
+
+    /// The leader of the topic's first partition raises it.
+    fn compacted_state(&self) -> Option<Condition> {
+        let image = self.parts.cluster.image();
+        image.leader_of(SHARE_GROUP_STATE, 0).filter(|leader| *leader == self.parts.client.node)?;
+        image
+            .config(&ConfigResource::topic(SHARE_GROUP_STATE), "cleanup.policy")
+            .filter(|it| it.contains("compact"))?;
+        Some(SHARE_STATE_COMPACTED.because(SHARE_STATE_COMPACTED.usual_cause).topic(SHARE_GROUP_STATE))
+    }
+
+    /// The share coordinator raises these, because it has the state whether or not the group has workers.
+    fn deleted_records(&self) -> Vec<Condition> {
+        let image = self.parts.cluster.image();
+        let mut found = Vec::new();
+        self.parts.persister.coordinators.for_each_state(|key, state| {
+            let deleted = state.deleted.filter(|it| it.last_ms > dismissed_ms(&image, &key.group));
+            found.extend(deleted.and_then(|it| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), it))));
+        });
+        // One command dismisses all of a group's deletions that this broker knows.
+        found.sort_by(|one, other| one.0.cmp(&other.0));
+        let mut conditions = Vec::new();
+        for of_group in found.chunk_by(|one, next| one.0.group == next.0.group) {
+            let last_ms = of_group.iter().map(|it| it.2.last_ms).max().unwrap_or_default();
+            conditions.extend(of_group.iter().map(|(key, topic, deleted)| {
+                let cause = format!("retention or DeleteRecords has removed {} unfinished offsets", deleted.count);
+                let condition = SHARE_RECORDS_DELETED.because(cause).group(&key.group).partition(topic, key.partition);
+                condition.with("records", deleted.count).with("time", last_ms).since(deleted.first_ms)
+            }));
+        }
+        conditions
+    }
+}
+
+impl LedPartition {
+    /// Adds this share partition to a condition's subject.
+    pub(super) fn about(&self, condition: Condition) -> Condition {
+        condition.group(&self.key.group).partition(self.partition.topic_name(), self.key.partition)
+    }
+
+    fn disabled_letters(&self) -> Option<Condition> {
+        let config = &self.state.lock().config;
+        let is_disabled = !config.dead_letter_topic.is_empty() && !config.options.has_dead_letters;
+        is_disabled.then(|| DEAD_LETTERS_DISABLED.because(DEAD_LETTERS_DISABLED.usual_cause).group(&self.key.group))
+    }
+
+    fn blocked_window(&self, now: Duration) -> Option<Condition> {
+        let state = &mut *self.state.lock();
+        let earlier = state.blocked.take();
+        let machine = state.machine.as_ref().filter(|_| state.attachments > 0)?;
+        let end = machine.blocked_at().filter(|end| *end < self.partition.readable_end(state.config.isolation))?;
+        let since = earlier.filter(|(offset, _)| *offset == end).map_or(now, |(_, since)| since);
+        state.blocked = Some((end, since));
+        let options = state.config.options;
+        if now < since + Duration::from_millis(options.lock_ms as u64) + AFTER_LOCK {
+            return None;
+        }
+        let start = machine.start_offset();
+        let usage = machine.usage();
+        let cause = format!(
+            "the window from offset {start} is full: {} records are unfinished, and {} of these wait for a dead letter",
+            usage.in_flight - usage.finished,
+            usage.archiving
+        );
+        // With a back-off, finished records do not count toward the window.
+        let setting = if options.backoff_ms == 0 && usage.finished > 0 {
+            "vltava.share.retry.backoff.ms=1".to_owned()
+        } else {
+            let most = self.shares.parts.settings.get_int("group.share.max.partition.max.record.locks");
+            format!("share.partition.max.record.locks={most}")
+        };
+        Some(self.about(SHARE_WINDOW_BLOCKED.because(cause)).with("setting", setting))
+    }
+}

@@ -1,0 +1,79 @@
+//! Loads share partitions that have work but no worker: dead letters to write, or deleted records to count.
+//!
+//! A leader does not know which groups read its partitions, so each share coordinator looks through its states and asks
+//! the leaders. Apache Kafka and earlier versions ignore that request, and load a share partition at its first fetch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use replicas::peers::BrokerClient;
+use shares::DeliveryState;
+use shares::coordinator::ShareKey;
+use types::{NodeId, Str};
+use wire::ReadShareGroupStateSummaryRequest;
+use wire::read_share_group_state_summary_request::{Partition, Topic};
+use wire::tags::SHARE_LOAD_TAG;
+
+use super::{LogEnd, PartitionId, SharePartitions};
+
+/// The time for the requests to one leader. The next round repeats those that are left.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl SharePartitions {
+    /// Brings a share partition that this broker leads up to date with its log. It is unloaded again when it is idle.
+    pub fn load(self: &Arc<Self>, group: &Str, (topic_id, number): PartitionId) {
+        let partition = self.parts.partitions.topic_by_id(topic_id).and_then(|topic| topic.partition(number));
+        let key = ShareKey { group: group.detached(), topic_id, partition: number };
+        let loaded = self.led.lock().get(&key).cloned();
+        match (loaded, partition) {
+            (Some(led), _) => led.change(|_, _| ()).unwrap_or_default(),
+            // After an error the coordinator asks again.
+            (None, Some(partition)) => drop(self.attach(&key.group, &partition)),
+            (None, None) => {}
+        }
+    }
+
+    /// One round for the share coordinators on this broker.
+    pub(crate) async fn load_unattended(self: &Arc<Self>, brokers: &BrokerClient) {
+        let mut started = Vec::new();
+        self.parts.persister.coordinators.for_each_state(|key, state| {
+            let has_letters = state.batches.iter().any(|batch| batch.state == DeliveryState::Archiving);
+            started.extend((state.start_offset >= 0).then(|| (key.clone(), state.start_offset, has_letters)));
+        });
+        let partitions: BTreeSet<_> = started.iter().map(|(key, ..)| (key.topic_id, key.partition)).collect();
+        let log_starts = self.log_offsets(brokers, LogEnd::Earliest, &partitions).await;
+        let mut remote = BTreeMap::<NodeId, BTreeMap<Str, Vec<PartitionId>>>::new();
+        for (key, start_offset, has_letters) in started {
+            let id = (key.topic_id, key.partition);
+            let image = self.parts.cluster.image();
+            let Some(topic) = image.topic_by_id(key.topic_id) else { continue };
+            // In a mirror's copy, the start offset follows that of the source's group with a delay.
+            let is_behind = log_starts.get(&id).is_some_and(|log_start| start_offset < *log_start)
+                && image.read_only_topic(&topic.name).is_none();
+            match image.leader_of(&topic.name, key.partition).filter(|_| has_letters || is_behind) {
+                Some(leader) if leader == self.parts.client.node => self.load(&key.group, id),
+                Some(leader) => remote.entry(leader).or_default().entry(key.group).or_default().push(id),
+                None => {}
+            }
+        }
+        let requests = remote.into_iter().map(|(leader, groups)| tasks::timeout(TIMEOUT, ask(brokers, leader, groups)));
+        tasks::join_all(requests.collect()).await;
+    }
+}
+
+async fn ask(brokers: &BrokerClient, leader: NodeId, groups: BTreeMap<Str, Vec<PartitionId>>) {
+    for (group_id, ids) in groups {
+        let topics = ids.chunk_by(|one, next| one.0 == next.0).map(|of_topic| {
+            let partitions = of_topic.iter().map(|id| Partition { partition: id.1, ..Default::default() }).collect();
+            Topic { topic_id: of_topic[0].0, partitions, ..Default::default() }
+        });
+        let mut request =
+            ReadShareGroupStateSummaryRequest { group_id, topics: topics.collect(), ..Default::default() };
+        request.unknown_tags.push(SHARE_LOAD_TAG, Bytes::new());
+        if brokers.ask(leader, &request).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The records that retention or DeleteRecords removed before a share group had finished them.
+//!
+//! The leader counts them, and writes the count with the start offset that passes them. It is a tagged field, so a Kafka
+//! coordinator does not keep it.
+
+use types::TimestampMs;
+use wire::UnknownTags;
+use wire::tags::SHARE_DELETED_RECORDS_TAG;
+
+/// The deletions in one share partition since the last dismissal. A greater value replaces a smaller one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeletedRecords {
+    /// When the leader noticed the last one.
+    pub last_ms: TimestampMs,
+    /// When it noticed the first one.
+    pub first_ms: TimestampMs,
+    /// The number of offsets, some of which may have had no record to deliver.
+    pub count: i64,
+}
+
+impl DeletedRecords {
+    /// Adds a deletion. The count starts again if an operator has dismissed the earlier ones.
+    pub fn add(earlier: Option<Self>, count: i64, now_ms: TimestampMs, dismissed_ms: TimestampMs) -> Self {
+        // A leader's clock can be behind its predecessor's.
+        let last_ms = earlier.map_or(now_ms, |it| now_ms.max(it.last_ms.saturating_add(1)));
+        match earlier.filter(|it| it.last_ms > dismissed_ms) {
+            Some(it) => DeletedRecords { last_ms, first_ms: it.first_ms, count: it.count.saturating_add(count) },
+            None => DeletedRecords { last_ms, first_ms: last_ms, count },
+        }
+    }
+
+    /// Decodes the field.
+    pub fn from_tags(tags: &UnknownTags) -> Option<Self> {
+        let (_, bytes) = tags.as_slice().iter().find(|(tag, _)| *tag == SHARE_DELETED_RECORDS_TAG)?;
+        let [count, first_ms, last_ms] = bytes.as_chunks::<8>().0.first_chunk::<3>()?.map(i64::from_be_bytes);
+        Some(DeletedRecords { last_ms, first_ms, count })
+    }
+
+    /// Appends the field to these tags, if records were deleted.
+    pub fn append(deleted: Option<Self>, mut tags: UnknownTags) -> UnknownTags {
+        if let Some(it) = deleted {
+            let bytes = [it.count, it.first_ms, it.last_ms].map(i64::to_be_bytes).concat();
+            tags.push(SHARE_DELETED_RECORDS_TAG, bytes.into());
+        }
+        tags
+    }
+}
