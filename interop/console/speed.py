@@ -32,10 +32,12 @@ FEW, MANY = 100, max(200, int(10_000 * SCALE))
 PARTITIONS_PER_TOPIC = 1
 SEARCH_GB = float(os.environ.get("SEARCH_GB", 10 * SCALE))
 SUBJECTS, LONG_RECORD_BYTES = 100, 10_000
+BUSY_TOPICS = 30
 RECORDS = max(10, int(3000 * SCALE)) * 1000
 ROUNDS, PAGE_REQUESTS = 3, 31
 PRODUCER_RATE, PRODUCER_RECORDS = 2000, max(500, int(10_000 * SCALE))
 PAGES = ["/", "/topics", "/topics?q=topic-1", "/groups", "/groups?q=group-1", "/topics/topic-1/groups",
+         "/flow", "/flow?q=topic-12", "/topics/topic-1", "/groups/group-1", "/groups/group-1/dead-letters", "/clients",
          "/topics/topic-1/connectors", "/topics/topic-1/schemas", "/topics/topic-1/acls",
          "/records/topic-1?columns=value.id&expand=true", "/records/topic-1/produce", "/records/topic-1/0/0/edit",
          "/schemas", "/schemas/topic-1-value/manage", "/brokers", "/brokers/1", "/operations/reassignments",
@@ -129,6 +131,9 @@ def populate(node: Console, count: int) -> None:
     for name in names[:SUBJECTS]:
         node.vltava("schemas", "register", f"{name}-value", "-", registry, text=schema)
     node.vltava("produce", "topic-1", "--subject=topic-1-value", registry, text='{"id": 7}\n' * 500)
+    # More groups are behind than the overview and the flow examine.
+    for name in names[2:BUSY_TOPICS]:
+        node.vltava("produce", name, text="a record\n" * 100)
 
 
 def seconds(action: Callable[[], object]) -> float:
@@ -151,9 +156,12 @@ def measure_pages(folder: Path) -> None:
         populate(many, MANY)
         print(f"pages with {MANY} topics and groups (at most 50 ms), against {FEW}:")
         for path in PAGES:
+            start = many.cpu_seconds()
             rounds = [(page_ms(many, path), page_ms(few, path)) for _ in range(PAGE_REQUESTS)]
+            cpu_ms = (many.cpu_seconds() - start) * 1e3 / PAGE_REQUESTS
             large, small = map(statistics.median, zip(*rounds, strict=True))
             print(f"  {path:50} {large:6.1f} ms against {small:.1f} ms ({large / small:.1f}x); "
+                  f"CPU time: {cpu_ms:.1f} ms; "
                   f"the first request: {rounds[0][0]:.1f} ms against {rounds[0][1]:.1f} ms")
 
 

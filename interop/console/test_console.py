@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from playwright.sync_api import Page, Route, expect
 
-from console.browser import FAST_TIMERS, NARROW, BrowserTest
+from console.browser import FAST_TIMERS, NARROW, WIDE, BrowserTest
 from console.nodes import MARKUP, ORDERS, Shop, shop
 from harness.environment import VLTAVA
 from harness.node import SingleNode
@@ -136,6 +136,8 @@ class ConsoleTest(BrowserTest):
         self.assertLess(form["height"], 40)
         self.assertGreater(value["width"], table["width"] / 2)
         self.save("orders")
+        expect(self.page.locator(".preview .member").first).to_have_text('"id"')
+        expect(self.page.locator(".headers").first).to_have_text("source=web")
         cell = self.page.locator("td.value").first
         cell.locator("summary").press("Enter")
         expect(cell.locator(".json")).to_contain_text('"trace": 9007199254740993')
@@ -226,6 +228,29 @@ class ConsoleTest(BrowserTest):
         self.see("Start offset")
         self.save("share-group")
 
+    def test_4_dead_letters_are_redriven(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.cluster.vltava("topics", "create", "dlq.orders", "--config=errors.deadletterqueue.group.enable=true")
+        self.cluster.vltava("configs", "alter", "--group=couriers", "--set=share.auto.offset.reset=earliest",
+                            "--set=errors.deadletterqueue.topic.name=dlq.orders")
+        self.cluster.vltava("consume", "customers", "--share", "--group=couriers", "--count=1", "--ack=reject", "--raw")
+        self.open("groups/couriers")
+        self.follow("dlq.orders")
+        self.see("waiting")
+        self.press("Count")
+        self.see("would be sent back")
+        self.save("dead-letters")
+        self.page.locator("#letters td.num a").first.click()
+        self.see("This is a dead letter")
+        self.save("dead-letter")
+        self.follow("customers-0 at offset 0")
+        self.see("Libuše")
+        self.open("groups/couriers/dead-letters")
+        self.fill({"confirm": "couriers"})
+        self.press("Redrive")
+        self.see("1 record was sent back.")
+        self.see("handled")
+
     def test_5_schemas(self) -> None:
         self.open("schemas/customers-value/diff")
         expect(self.page.locator("ins", has_text="city")).to_be_visible()
@@ -277,6 +302,33 @@ class ConsoleTest(BrowserTest):
         expect(self.page.locator("tbody .badge").first).to_have_class("badge bad")
         expect(self.page.locator("tbody")).not_to_contain_text("`")
         self.save("failed-connector")
+        self.context.grant_permissions(["clipboard-read", "clipboard-write"])
+        self.open("")
+        row = self.page.get_by_label("Problems").locator("tr", has_text="archive")
+        row.get_by_role("button").click()
+        self.assertRegex(self.page.evaluate("navigator.clipboard.readText()"), "^vltava connect .*archive")
+        self.save("overview-with-problems")
+        row.get_by_role("link", name="Connector archive").click()
+        self.save("failed-task")
+        self.follow(f"page-views-{self.partition_of_markup()} at offset 0")
+        self.see(MARKUP)
+
+    def partition_of_markup(self) -> int:
+        return int(json.loads(self.cluster.vltava("consume", "page-views", "--json", "--count=1"))["partition"])
+
+    def test_7_flow(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        self.cluster.vltava("produce", "page-views", "-Xclient.id=tracker", text="a view")
+        self.open("flow")
+        drawing = self.page.locator(".flow")
+        expect(drawing).to_contain_text("Producer tracker")
+        expect(drawing).to_contain_text(f"Group {MARKUP}")
+        self.save("flow")
+        self.resize(WIDE)
+        drawing.locator("a[href='topics/page-views']").click()
+        self.follow("Last hour")
+        expect(self.page.locator("figure.chart")).to_have_count(2)
+        self.save("topic-graphs")
 
     def test_7_brokers(self) -> None:
         self.context.add_init_script(FAST_TIMERS)

@@ -111,9 +111,25 @@
     }, SEARCH_DELAY_MS);
   });
 
+  // Outside of HTTPS and localhost there is no clipboard API, so the older command copies a selected field.
+  async function copy(button) {
+    let isCopied = true;
+    try {
+      await navigator.clipboard.writeText(button.dataset.copy);
+    } catch {
+      const field = Object.assign(document.createElement("textarea"), { value: button.dataset.copy });
+      button.after(field);
+      field.select();
+      isCopied = document.execCommand("copy");
+      if (isCopied) field.remove();
+    }
+    button.textContent = isCopied ? "Copied" : "Copy it from here";
+  }
+
   document.addEventListener("click", ({ target }) => {
     if (target.closest("[data-theme-toggle]")) toggleTheme();
     if (target.closest("[data-reload]")) location.reload();
+    if (target.matches("[data-copy]")) copy(target);
   });
 
   document.addEventListener("change", ({ target }) => {

@@ -1,16 +1,20 @@
 //! The findings of the `health` crate, as pages show them.
 
 use askama::Template;
+use conditions::{Active, Listing, Subject};
 use health::finding::{Finding, Severity, some_of};
 use health::{ReadError, Style};
 use serde::Serialize;
 
-use crate::frame::{Error, fmt};
+use crate::frame::{Context, Error, fmt, url};
 
 pub(crate) const STYLE: Style = Style { error: |error| error.to_string(), size: fmt::bytes, progress: |_, _, _| () };
 
 /// The checks whose findings come first, because clients notice them.
 const WORST_CHECKS: [&str; 4] = ["no-quorum", "offline", "under-min-isr", "under-replicated"];
+
+const MAX_LINKS: usize = 5;
+const MASKED_CAUSE: &str = "the error can quote masked fields; the connector's page shows it if no rule applies";
 
 /// Findings, the worst first. A template shows them with `{{ findings|safe }}`.
 #[derive(Debug, Default, Serialize, Template)]
@@ -30,22 +34,28 @@ pub(crate) struct Row {
     pub(crate) partition_count: usize,
     /// The first few partitions.
     partitions: String,
+    since_ms: Option<i64>,
+    /// The remedy's first command, ready for a shell.
+    command: Option<String>,
+    /// The labels and the links of the first few subjects.
+    #[serde(skip)]
+    pub(crate) subjects: Vec<(String, String)>,
 }
 
 impl Findings {
-    pub(crate) fn new(mut findings: Vec<Finding>) -> Findings {
+    pub(crate) fn new(context: &Context, mut findings: Vec<Finding>) -> Findings {
         let rank = |it: &Finding| WORST_CHECKS.iter().position(|check| *check == it.check).unwrap_or(usize::MAX);
         findings.sort_by_key(|it| (it.severity, rank(it)));
-        let rows = findings.into_iter().map(|it| Row {
-            is_error: it.severity == Severity::Error,
-            check: it.check,
-            problem: capitalized(&it.problem),
-            cause: it.cause,
-            remedy: it.remedy,
-            partition_count: it.partitions.len(),
-            partitions: some_of(&it.partitions),
-        });
-        Findings { rows: rows.collect() }
+        Findings { rows: findings.into_iter().map(|finding| Row::new(context, finding)).collect() }
+    }
+
+    pub(crate) fn of_conditions(context: &Context, conditions: Vec<Active>) -> Findings {
+        Findings::new(context, health::conditions::findings(Listing { conditions, ..Listing::default() }))
+    }
+
+    /// The conditions of a subject, for its page.
+    pub(crate) async fn of(context: &Context, subject: Subject) -> Findings {
+        Findings::of_conditions(context, health::conditions::read(&context.admin(), &subject).await)
     }
 
     pub(crate) fn has_error(&self) -> bool {
@@ -63,10 +73,48 @@ impl Findings {
 }
 
 impl Row {
+    fn new(context: &Context, mut finding: Finding) -> Row {
+        let config = context.config();
+        finding.partitions.sort_by_key(|it| config.is_internal(&it.topic));
+        let is_of_connector = finding.conditions.iter().any(|it| it.subject.connector.is_some());
+        let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
+        // A name in the remedy's text may contain backticks, so a condition's own command comes first.
+        let quoted = finding.remedy.split('`').skip(1).step_by(2).find(|it| it.starts_with("vltava "));
+        let command = finding.conditions.first().map(|it| it.command.as_str()).filter(|it| !it.is_empty()).or(quoted);
+        Row {
+            is_error: finding.severity == Severity::Error,
+            check: finding.check,
+            problem: capitalized(&finding.problem),
+            since_ms: finding.since_ms(),
+            command: command.map(str::to_owned),
+            subjects: subject_links(&finding.conditions),
+            cause: if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause },
+            remedy: finding.remedy,
+            partition_count: finding.partitions.len(),
+            partitions: some_of(&finding.partitions),
+        }
+    }
+
     /// The remedy in pieces. Every second one is a command.
     fn remedy_pieces(&self) -> Vec<String> {
         capitalized(&self.remedy).split('`').map(str::to_owned).collect()
     }
+}
+
+fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
+    let mut links = Vec::new();
+    for Subject { connector, group, topic, mirror, .. } in conditions.iter().map(|it| &it.subject) {
+        let pages = [("Connector", "connect", connector), ("Group", "groups", group), ("Topic", "topics", topic)];
+        let pages = pages.into_iter().filter_map(|(noun, path, name)| {
+            name.as_ref().map(|name| (format!("{noun} {name}"), format!("{path}/{}", url::segment(name))))
+        });
+        for link in pages.chain(mirror.iter().map(|name| (format!("Mirror {name}"), "mirrors".to_owned()))) {
+            if links.len() < MAX_LINKS && !links.contains(&link) {
+                links.push(link);
+            }
+        }
+    }
+    links
 }
 
 pub(crate) fn capitalized(text: &str) -> String {

@@ -17,18 +17,18 @@ pub(crate) struct Section {
 pub(crate) const SECTIONS: &[Section] = &[
     Section { group: "", name: "Overview", link: "", icon: "M3 12h4l3-8 4 16 3-8h4", routes: crate::overview::routes },
     Section {
+        group: "",
+        name: "Flow",
+        link: "flow",
+        icon: "M3 6h3c4 0 2 6 6 6s2-6 6-6h3M3 18h3c4 0 2-6 6-6s2 6 6 6h3",
+        routes: crate::flow::routes,
+    },
+    Section {
         group: "Data",
         name: "Topics",
         link: "topics",
         icon: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
-        routes: crate::topics::routes,
-    },
-    Section {
-        group: "Data",
-        name: "Records",
-        link: "records",
-        icon: "M4 5h16M4 11h5M4 17h5M16 10a4 4 0 100 8 4 4 0 000-8zM19 17l2.5 2.5",
-        routes: crate::records::routes,
+        routes: || [crate::topics::routes(), crate::records::routes()].concat(),
     },
     Section {
         group: "Data",

@@ -53,6 +53,20 @@ async fn the_group_of_a_file_gets_commits_with_the_leader_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lag_that_lacks_a_partition_is_marked() {
+    let user = User::with_orders(&[]).await;
+    user.write("lines", "a\nb\n");
+    user.run("topics create clicks --partitions 2").succeeded();
+    user.run("produce clicks lines --partition 0").succeeded();
+    user.run("groups reset-offsets slow --topic clicks:0 --to-earliest --execute").succeeded();
+    assert!(user.run("groups describe slow").succeeded().out.contains("lag 2)"));
+    user.run("produce clicks lines --partition 1").succeeded();
+    let described = user.run("groups describe slow");
+    let out = &described.succeeded().out;
+    assert!(out.contains("lag at least 2)") && out.contains("clicks-1; up to 2 more records"), "{out}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_characters_reach_a_pipe_but_not_a_terminal() {
     let (raw, escaped) = ("=a\nerror:\x1b[2J\u{202e}", r"=a\nerror:\u{1b}[2J\u{202e}");
     let user = User::with_orders(&[]).await;

@@ -1,6 +1,10 @@
 //! `vltava groups describe [GROUP…]`: offsets and lag, or members.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use clap::Args;
+use conditions::Subject;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
@@ -30,6 +34,8 @@ impl Describe {
     pub(crate) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let (mut report, mut documents) = (Report::new(), Vec::new());
         let names = named_or_all(admin, &self.groups, &mut report).await?;
+        let subjects: Vec<_> =
+            names.iter().map(|id| Subject { group: Some(id.clone()), ..Subject::default() }).collect();
         for (id, outcome) in admin.describe_groups(names).await {
             let described = match outcome {
                 Ok(group) => positions(admin, &group).await.map(|lags| (group, lags)),
@@ -40,8 +46,9 @@ impl Describe {
                     if !documents.is_empty() {
                         report.line("");
                     }
-                    self.tell(&mut report, &group, &lags);
-                    documents.push(document(&group, &lags));
+                    let total = Total::of(admin, &lags).await;
+                    self.tell(&mut report, &group, &lags, &total);
+                    documents.push(document(&group, &lags, &total));
                 }
                 Err(error) => report.fail("group", id, &error),
             }
@@ -50,11 +57,17 @@ impl Describe {
             report.line("no groups");
         }
         report.set("groups", Value::Array(documents));
+        crate::conditions::describe(admin, &mut report, &subjects).await;
         Ok(report)
     }
 
-    fn tell(&self, report: &mut Report, group: &GroupDescription, lags: &Each<TopicPartition, Position>) {
-        let total: i64 = lags.values().filter_map(|lag| lag.as_ref().ok()?.lag).sum();
+    fn tell(
+        &self,
+        report: &mut Report,
+        group: &GroupDescription,
+        lags: &Each<TopicPartition, Position>,
+        total: &Total,
+    ) {
         let epochs = match (group.epoch, group.assignment_epoch) {
             (Some(epoch), Some(of)) if epoch == of => format!(", epoch {epoch}"),
             (Some(epoch), of) => format!(", epoch {epoch}, assignment epoch {}", dash(of)),
@@ -74,6 +87,7 @@ impl Describe {
             false if group.kind == GroupKind::Share => report.table(&share_offsets(group, lags), "no offsets"),
             false => report.table(&offsets(group, lags), "no offsets"),
         }
+        total.note().into_iter().for_each(|note| report.line(note));
         for (key, lag) in lags {
             if let Err(error) = lag {
                 report.fail("offset of", key, error);
@@ -90,6 +104,62 @@ struct Position {
     lag: Option<i64>,
     /// The index of the member that owns the partition. Share groups have no owners.
     member: Option<usize>,
+}
+
+/// A group's lag in all partitions of its topics.
+#[derive(Default)]
+struct Total {
+    lag: i64,
+    /// The partitions whose lag is unknown, so that the sum may be too low.
+    unknown: Vec<TopicPartition>,
+    /// The offsets in those of them without a committed offset.
+    uncommitted: i64,
+}
+
+impl Total {
+    async fn of(admin: &Admin, positions: &Each<TopicPartition, Position>) -> Total {
+        let known = |key: &TopicPartition| positions.get(key)?.as_ref().ok()?.lag;
+        let lag = positions.keys().filter_map(known).fold(0, |sum: i64, lag| sum.saturating_add(lag.max(0)));
+        // A member may have left before its first commit in a partition, or the partition may be new.
+        let topics: BTreeSet<String> = positions.keys().map(|key| key.topic.to_string()).collect();
+        let mut others: BTreeSet<TopicPartition> = positions.keys().cloned().collect();
+        for topic in admin.describe_topics(topics).await.into_values().flatten() {
+            others.extend(topic.partitions.iter().map(|it| TopicPartition::new(topic.name.as_str(), it.partition)));
+        }
+        others.retain(|key| known(key).is_none());
+        let is_uncommitted = |key: &&TopicPartition| {
+            positions.get(key).is_none_or(|position| position.as_ref().is_ok_and(|it| it.committed.is_none()))
+        };
+        let uncommitted: Vec<&TopicPartition> = others.iter().filter(is_uncommitted).collect();
+        let list = |spec: OffsetSpec| {
+            let specs: Vec<_> = uncommitted.iter().map(|key| ((*key).clone(), spec)).collect();
+            admin.list_offsets(specs, IsolationLevel::ReadUncommitted)
+        };
+        let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+        let mut total = Total { lag, ..Total::default() };
+        for key in others {
+            let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key)?.as_ref().ok()?.offset);
+            let offsets = start.zip(end).map(|(start, end)| end - start);
+            total.uncommitted = total.uncommitted.saturating_add(offsets.unwrap_or(0));
+            total.unknown.extend((offsets != Some(0)).then_some(key));
+        }
+        total
+    }
+
+    fn note(&self) -> Option<String> {
+        self.unknown.first()?;
+        let note = format!("the lag is partial: it is not known for {}", health::finding::some_of(&self.unknown));
+        Some(match self.uncommitted {
+            0 => note,
+            offsets => format!("{note}; up to {offsets} more records are in partitions without a committed offset"),
+        })
+    }
+}
+
+impl fmt::Display for Total {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}{}", if self.unknown.is_empty() { "" } else { "at least " }, self.lag)
+    }
 }
 
 async fn positions(admin: &Admin, group: &GroupDescription) -> Result<Each<TopicPartition, Position>, AdminError> {
@@ -196,7 +266,7 @@ fn by_topic(partitions: &[TopicPartition]) -> String {
     text
 }
 
-fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> Value {
+fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>, total: &Total) -> Value {
     let offset = |(key, lag): (&TopicPartition, &Result<Position, AdminError>)| {
         let lag = lag.as_ref().ok()?;
         let committed = lag.committed.as_ref();
@@ -224,7 +294,7 @@ fn document(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> 
     json!({
         "id": group.group_id, "kind": group.kind.name(), "state": group.state, "protocol_type": group.protocol_type,
         "assignor": group.assignor, "coordinator": group.coordinator, "epoch": group.epoch,
-        "assignment_epoch": group.assignment_epoch,
+        "assignment_epoch": group.assignment_epoch, "lag": total.lag, "lag_is_partial": !total.unknown.is_empty(),
         "members": members, "offsets": lags.iter().filter_map(offset).collect::<Vec<_>>(),
     })
 }

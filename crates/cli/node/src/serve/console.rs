@@ -22,6 +22,9 @@ const TOPIC_KEYS: [&str; 4] = [
     "vltava.connect.status.storage.topic",
 ];
 
+/// Where `vltava connect serve` listens by default.
+const DEFAULT_CONNECT_URL: &str = "http://localhost:8083";
+
 type Pairs = Vec<(String, String)>;
 
 /// Runs the console. It connects to the node when it gets its first request.
@@ -51,7 +54,10 @@ pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
                 set(&mut pairs, &key, &url);
             }
         }
-        let (config, warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+        let (mut config, warnings) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+        if service.file.is_none() && is_unset("connect.url") {
+            config.look_for_connect_at(DEFAULT_CONNECT_URL);
+        }
         warnings.iter().for_each(|warning| terminal::warn(&format!("console: {warning}")));
         let console = Console::start(config).await.map_err(Failure::new)?;
         // The node may have stopped waiting for the URL.

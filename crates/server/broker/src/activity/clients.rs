@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use types::{NO_TIMESTAMP, Str, TimestampMs};
 use wire::describe_activity_response::Client;
 
-use super::shortened;
+use super::{Meter, shortened};
 
 /// An open connection.
 pub(crate) trait Connected: Send + Sync {
@@ -76,12 +76,14 @@ pub(crate) struct ClientUsage {
     client_id: OnceLock<Str>,
     throttled_ms: AtomicI64,
     throttled_at_ms: AtomicI64,
+    /// Absent until the connection writes or reads records.
+    pub(crate) meter: OnceLock<Arc<Meter>>,
 }
 
 impl ClientUsage {
     pub(crate) fn new(connected_ms: TimestampMs) -> ClientUsage {
         let (throttled_ms, throttled_at_ms) = (AtomicI64::new(0), AtomicI64::new(NO_TIMESTAMP));
-        ClientUsage { connected_ms, client_id: OnceLock::new(), throttled_ms, throttled_at_ms }
+        ClientUsage { connected_ms, client_id: OnceLock::new(), throttled_ms, throttled_at_ms, meter: OnceLock::new() }
     }
 
     /// The time since the connection opened.

@@ -1,4 +1,4 @@
-//! Rates from counters: the last hour of the broker, and the last seconds of each topic.
+//! Rates from counters: the last 24 hours of the broker, and the last seconds of each topic.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,12 +9,16 @@ use parking_lot::Mutex;
 use replicas::metrics::{Requests, TopicCounts};
 use replicas::partition::Partitions;
 use runtime::Clock;
+use traffic::Values;
 use types::{TimestampMs, Uuid};
 use wire::describe_activity_response::Sample;
 
 pub(crate) const SAMPLE_INTERVAL_MS: TimestampMs = 10_000;
 /// One hour.
 const MAX_SAMPLES: usize = 360;
+/// Older samples are averaged over this time.
+const MEAN_INTERVAL_MS: TimestampMs = 300_000;
+const MAX_MEANS: usize = (traffic::DAY_MS / MEAN_INTERVAL_MS) as usize;
 /// A rate is never computed for a shorter time, so that a single request does not look like a peak.
 const MIN_WINDOW: Duration = Duration::from_secs(1);
 
@@ -28,9 +32,43 @@ pub(crate) struct Rates {
 #[derive(Debug)]
 struct State {
     samples: VecDeque<Sample>,
+    /// What has left `samples`, and the number of samples in each mean.
+    means: VecDeque<(Sample, i64)>,
     /// The counters at the last two samples. Before there are two, the counters at the start.
     last: Arc<Reading>,
     before_last: Arc<Reading>,
+}
+
+impl State {
+    fn add_to_means(&mut self, sample: Sample) {
+        let is_same = |it: &&mut (Sample, i64)| it.0.at_ms / MEAN_INTERVAL_MS == sample.at_ms / MEAN_INTERVAL_MS;
+        let Some((mean, count)) = self.means.back_mut().filter(is_same) else {
+            self.means.drain(..self.means.len().saturating_sub(MAX_MEANS - 1));
+            self.means.push_back((sample, 1));
+            return;
+        };
+        *count += 1;
+        mean.bytes_in_per_sec += (sample.bytes_in_per_sec - mean.bytes_in_per_sec) / *count as f64;
+        mean.bytes_out_per_sec += (sample.bytes_out_per_sec - mean.bytes_out_per_sec) / *count as f64;
+        mean.records_in_per_sec += (sample.records_in_per_sec - mean.records_in_per_sec) / *count as f64;
+        // Quantiles have no mean. The worst interval shows when a problem began.
+        mean.produce_p50_micros = mean.produce_p50_micros.max(sample.produce_p50_micros);
+        mean.produce_p99_micros = mean.produce_p99_micros.max(sample.produce_p99_micros);
+        mean.fetch_p50_micros = mean.fetch_p50_micros.max(sample.fetch_p50_micros);
+        mean.fetch_p99_micros = mean.fetch_p99_micros.max(sample.fetch_p99_micros);
+        mean.log_bytes = sample.log_bytes;
+    }
+}
+
+/// The time between two samples.
+pub(super) struct Interval {
+    pub(super) start_ms: TimestampMs,
+    pub(super) end_ms: TimestampMs,
+    pub(super) seconds: f32,
+    /// The rates of the topics that had traffic.
+    pub(super) topics: Vec<(Uuid, Values)>,
+    /// Whether the interval before it had no traffic either.
+    pub(super) stays_idle: bool,
 }
 
 /// The counters at one time.
@@ -45,13 +83,14 @@ struct Reading {
     fetch_times: Summary,
 }
 
-/// Bytes in, bytes out and records in.
+/// Bytes in, bytes out and records in. The console is no consumer, so its fetches are left out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Traffic([u64; 3]);
 
 impl Traffic {
     fn of(counts: &TopicCounts) -> Traffic {
-        Traffic([counts.bytes_in.value(), counts.bytes_out.value(), counts.messages_in.value()])
+        let consumed = counts.bytes_out.value().saturating_sub(counts.console_bytes_out.value());
+        Traffic([counts.bytes_in.value(), consumed, counts.messages_in.value()])
     }
 
     fn per_second_since(self, earlier: Traffic, window: Duration) -> [f64; 3] {
@@ -63,24 +102,34 @@ impl Traffic {
 impl Rates {
     pub(super) fn new(clock: Clock) -> Rates {
         let start = Arc::new(Reading { at: clock.monotonic(), at_ms: clock.now_ms(), ..Reading::default() });
-        let state = State { samples: VecDeque::new(), last: start.clone(), before_last: start };
+        let state = State { samples: VecDeque::new(), means: VecDeque::new(), last: start.clone(), before_last: start };
         Rates { clock, state: Mutex::new(state) }
     }
 
     /// Takes a sample if a new interval has begun. Intervals follow the wall clock, so all brokers share them.
-    pub(crate) fn sample_if_due(&self, partitions: &Partitions, requests: &Requests) {
+    pub(super) fn sample_if_due(&self, partitions: &Partitions, requests: &Requests) -> Option<Interval> {
         let last = self.state.lock().last.clone();
         if self.clock.now_ms() / SAMPLE_INTERVAL_MS == last.at_ms / SAMPLE_INTERVAL_MS {
-            return;
+            return None;
         }
-        let reading = self.read(partitions, requests);
+        let reading = Arc::new(self.read(partitions, requests));
         let sample = reading.sample_since(&last, partitions);
         let mut state = self.state.lock();
-        if state.samples.len() == MAX_SAMPLES {
-            state.samples.pop_front();
+        if state.samples.len() == MAX_SAMPLES
+            && let Some(oldest) = state.samples.pop_front()
+        {
+            state.add_to_means(oldest);
         }
         state.samples.push_back(sample);
-        (state.before_last, state.last) = (last, Arc::new(reading));
+        let before_last = std::mem::replace(&mut state.before_last, last.clone());
+        state.last = reading.clone();
+        drop(state);
+        Some(reading.interval_since(&last, reading.topics == last.topics && last.topics == before_last.topics))
+    }
+
+    /// One sample for each five minutes of the day before [`Rates::history`], oldest first.
+    pub(crate) fn earlier_history(&self) -> Vec<Sample> {
+        self.state.lock().means.iter().map(|(mean, _)| mean.clone()).collect()
     }
 
     /// The samples, oldest first. Until the first is due, there is one for the time since the start.
@@ -97,9 +146,7 @@ impl Rates {
     /// A topic's bytes in, bytes out and records in per second, during the last one to two intervals.
     pub(crate) fn of_topic(&self, id: Uuid, counts: &TopicCounts) -> [f64; 3] {
         let earlier = self.state.lock().before_last.clone();
-        let index = earlier.topics.binary_search_by_key(&id, |(id, _)| *id);
-        let traffic = index.map_or(Traffic::default(), |index| earlier.topics[index].1);
-        Traffic::of(counts).per_second_since(traffic, self.clock.monotonic().saturating_sub(earlier.at))
+        Traffic::of(counts).per_second_since(earlier.of_topic(id), self.clock.monotonic().saturating_sub(earlier.at))
     }
 
     fn read(&self, partitions: &Partitions, requests: &Requests) -> Reading {
@@ -118,6 +165,20 @@ impl Rates {
 }
 
 impl Reading {
+    fn of_topic(&self, id: Uuid) -> Traffic {
+        let index = self.topics.binary_search_by_key(&id, |(id, _)| *id);
+        index.map_or(Traffic::default(), |index| self.topics[index].1)
+    }
+
+    fn interval_since(&self, earlier: &Reading, stays_idle: bool) -> Interval {
+        let window = self.at.saturating_sub(earlier.at).max(MIN_WINDOW);
+        let topics = self.topics.iter().filter(|_| !stays_idle).map(|(id, traffic)| {
+            (*id, traffic.per_second_since(earlier.of_topic(*id), window).map(|rate| rate as f32))
+        });
+        let topics = topics.filter(|(_, rates)| *rates != Values::default()).collect();
+        Interval { start_ms: earlier.at_ms, end_ms: self.at_ms, seconds: window.as_secs_f32(), topics, stays_idle }
+    }
+
     fn sample_since(&self, earlier: &Reading, partitions: &Partitions) -> Sample {
         let [bytes_in_per_sec, bytes_out_per_sec, records_in_per_sec] =
             self.all.per_second_since(earlier.all, self.at.saturating_sub(earlier.at));
@@ -170,6 +231,12 @@ mod tests {
         (2..MAX_SAMPLES).for_each(|_| drop(next()));
         let history = next();
         assert_eq!((history.len(), history[0].at_ms), (MAX_SAMPLES, 20_000));
+        assert_eq!(rates.earlier_history()[0].bytes_in_per_sec, 50.0);
+        for _ in 0..MAX_SAMPLES + 4 * MAX_MEANS {
+            clock.advance(10 * INTERVAL);
+            rates.sample_if_due(&partitions, &requests);
+        }
+        assert_eq!(rates.earlier_history().len(), MAX_MEANS);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod outcome;
 mod peer;
 pub(crate) mod rejected_batches;
 mod session;
+mod topic_traffic;
 
 pub(crate) use forward::Forwarded;
 pub(crate) use mutations::Mutations;

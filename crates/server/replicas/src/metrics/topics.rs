@@ -32,6 +32,8 @@ pub struct TopicCounts {
     pub messages_in: Counter,
     pub bytes_in: Counter,
     pub bytes_out: Counter,
+    /// The part of `bytes_out` that the web console has fetched. It is no metric.
+    pub console_bytes_out: Counter,
     /// Bytes of batches that were too large.
     pub bytes_rejected: Counter,
     pub produce_requests: Counter,
@@ -65,6 +67,7 @@ impl TopicCounts {
         for ((_, count), (_, more)) in self.named().into_iter().zip(others.named()) {
             count.add(more.value());
         }
+        self.console_bytes_out.add(others.console_bytes_out.value());
     }
 
     /// Was the topic never used?

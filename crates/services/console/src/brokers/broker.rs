@@ -4,7 +4,9 @@ use askama::Template;
 use serde::Serialize;
 use vltava_client::{ConfigChange, ConfigResource, DescribeConfigs, Execution};
 
+use crate::findings::Findings;
 use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt};
+use crate::overview::graphs::Graphs;
 use crate::overview::nodes::{self, Node};
 use crate::survey::Survey;
 use crate::topics::configuration::Entry;
@@ -17,6 +19,8 @@ const SCOPES: [(&str, &str); 2] =
 #[template(path = "brokers/broker.html")]
 struct Page {
     node: Node,
+    findings: Findings,
+    graphs: Option<Graphs>,
     directories: Vec<Directory>,
     entries: Vec<Entry>,
     listing: Listing,
@@ -41,7 +45,11 @@ fn id(context: &Context) -> Result<i32, Error> {
 }
 
 async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, Error> {
-    let (id, survey) = (id(context)?, Survey::take(context, &super::status_request()).await?);
+    let request = Graphs::request(context, health::alerts::request(super::status_request()));
+    let (id, survey) = (id(context)?, Survey::take(context, &request).await?);
+    let listings = survey.responses().filter_map(|(_, response)| health::conditions::listing(response));
+    let mut conditions = health::conditions::union(listings).conditions;
+    conditions.retain(|it| it.subject.node.or(it.reporting_node) == Some(id));
     let node = nodes::list(&survey, None).into_iter().find(|node| node.id == id);
     let node = node.ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
     let mut entries = Vec::new();
@@ -70,6 +78,8 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     });
     Ok(Page {
         node,
+        findings: Findings::of_conditions(context, conditions),
+        graphs: Graphs::of(context, &survey, Some(id)),
         directories: directories.collect(),
         entries: listing.page_of(entries),
         listing,

@@ -106,7 +106,7 @@ impl Page {
         let page = Page {
             title: goal.title(),
             plan: format!("{:x}", u128::from_be_bytes(runtime::random_bytes())),
-            findings: Findings::new(findings),
+            findings: Findings::new(context, findings),
             resumed: resumed.len(),
             copied_bytes: moves.iter().map(Move::copied_bytes).sum(),
             deleted_replicas: moves.iter().map(|it| it.from.len() + it.added().count() - it.to.len()).sum(),

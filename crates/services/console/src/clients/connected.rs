@@ -4,16 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use serde::Serialize;
+use traffic::{Query, Selection};
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Client;
 
-use crate::frame::{Context, Listing, Outcome, fmt};
+use crate::frame::{Context, Listing, Outcome, fmt, url};
+use crate::history::Reports;
 use crate::survey::Survey;
 
 /// The most clients that one broker reports. A search finds the others.
 const MAX_CLIENTS_PER_BROKER: i32 = 5_000;
 /// A client counts as throttled for this long after its last throttled response.
 const THROTTLED_FOR_MS: i64 = 60_000;
+/// The pairs of a client and a topic that one broker reports for a page, and the topics that a row names.
+const MAX_RATES_PER_BROKER: usize = 2_000;
+const SHOWN_TOPICS: usize = 3;
 /// The software name of brokers and controllers.
 const NODE_SOFTWARE: &str = "vltava-node";
 
@@ -37,6 +42,10 @@ struct Row {
     requests: i64,
     throttled_ms: i64,
     is_throttled: bool,
+    bytes_in_per_second: f64,
+    bytes_out_per_second: f64,
+    /// What it has written or read in the last hour.
+    topics: BTreeSet<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -66,14 +75,30 @@ pub(super) async fn list(context: Context) -> Outcome {
         "since" => rows.sort_by_key(|row| row.connected_at_ms),
         _ => {}
     }
-    let page = Connected {
+    let mut page = Connected {
         connections: rows.iter().map(|row| row.connections).sum(),
         principals: rows.iter().map(|row| &row.who.principal).collect::<BTreeSet<_>>().len(),
         throttled: rows.iter().filter(|row| row.is_throttled).count(),
         clients: listing.page_of(rows),
         listing,
     };
+    add_rates(&context, &mut page.clients).await;
     context.page("Clients", &page)
+}
+
+async fn add_rates(context: &Context, rows: &mut [Row]) {
+    let names = Some(rows.iter().map(|row| row.who.client_id.clone()).collect());
+    let clients = Some(Selection { names, limit: MAX_RATES_PER_BROKER, ..Selection::default() });
+    let reports = Reports::read(context, &Query { clients, ..Query::default() }).await;
+    for rate in reports.iter().flat_map(|report| &report.clients) {
+        let is_same =
+            |it: &Identity| [&it.client_id, &it.principal, &it.host] == [&rate.client_id, &rate.principal, &rate.host];
+        if let Some(row) = rows.iter_mut().find(|row| is_same(&row.who)) {
+            row.bytes_in_per_second += f64::from(rate.rates[0]);
+            row.bytes_out_per_second += f64::from(rate.rates[1]);
+            row.topics.insert(rate.topic.clone());
+        }
+    }
 }
 
 /// One row for each client, in the order of the client ids. Other nodes are no clients.

@@ -3,18 +3,21 @@
 mod actions;
 mod config_topic;
 mod edit;
+mod failures;
 mod fields;
 mod secrets;
 mod status;
-mod topics;
+pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 
-use reqwest::Method;
+use futures_util::future::join_all;
+use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
 pub(crate) use self::config_topic::RecordMasker;
-pub(crate) use self::status::list;
+pub(crate) use self::failures::{Failure, failures};
+pub(crate) use self::status::{Connector, list};
 use crate::frame::{Connect, Context, Error, Route, url};
 
 const CLASS_KEY: &str = "connector.class";
@@ -48,6 +51,21 @@ fn link(connector: &str) -> String {
 fn worker(context: &Context) -> Result<Connect, Error> {
     let message = "No Connect worker is configured. Set vltava.connect.listener or vltava.console.connect.url.";
     context.connect()?.ok_or_else(|| Error::not_found(message))
+}
+
+/// The connectors of every Connect cluster that responds. `report` gets the errors other than a missing permission.
+pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) -> Vec<Connector> {
+    let clusters = context.all_connect_clusters().map_err(&report).unwrap_or_default();
+    let lists = clusters.iter().map(|(_, it)| it.call(Method::GET, &["connectors"], "expand=status&expand=info", None));
+    let (lists, mut connectors) = (join_all(Vec::from_iter(lists)).await, Vec::new());
+    for ((path, worker), list) in clusters.iter().zip(lists) {
+        match list {
+            Ok(list) => connectors.extend(Connector::all_in(context, &list).map(|it| it.listed_at(path, worker))),
+            Err(error) if error.status == StatusCode::FORBIDDEN => {}
+            Err(error) => report(error),
+        }
+    }
+    connectors
 }
 
 /// A connector's configuration. Apache Kafka's worker returns it with its secrets.

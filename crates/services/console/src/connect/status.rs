@@ -1,18 +1,31 @@
 //! The list of connectors, and one connector with its tasks, errors, topics and configuration.
 
+use std::sync::LazyLock;
+
 use askama::Template;
 use futures_util::future::join3;
+use regex::Regex;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::Value;
+use types::TopicPartition;
 
 use super::secrets::Masker;
+use super::topics::Configured;
 use super::{CLASS_KEY, Config, config_of, items, short_class, stored_config, text, worker};
+use crate::findings::Findings;
 use crate::frame::{Connect, Context, Error, Listing, Outcome, fmt, url};
+use crate::groups::lag::{self, Lag};
+use crate::history::{self, Panel};
 
 const FAILED: &str = "FAILED";
 /// The list shows this much of the first line of an error.
 const ERROR_CHARS: usize = 200;
+const MASKED_ERROR: &str = "The error is hidden, because it can quote masked fields. The worker's log has it.";
+
+/// How Vltava's worker starts the error of a record.
+static POSITION: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(r"^([A-Za-z0-9._-]{1,249})-(\d{1,10}) at offset (\d{1,19})").ok());
 
 /// The status of a connector's instance or of a task.
 #[derive(Serialize)]
@@ -22,6 +35,8 @@ struct Job {
     state: String,
     worker: String,
     trace: Option<String>,
+    /// The label and the link of the record at which it has failed.
+    record: Option<(String, String)>,
     restart_count: Option<u64>,
     next_restart_ms: Option<i64>,
     details: Config,
@@ -29,19 +44,38 @@ struct Job {
 }
 
 impl Job {
-    fn of(status: &Value) -> Job {
-        let detail = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    /// `is_masked` hides the texts that can quote a record.
+    fn of(status: &Value, is_masked: bool) -> Job {
+        let trace = status["trace"].as_str();
+        let shown = |text: &str| if is_masked { MASKED_ERROR } else { text }.to_owned();
         let details = status["details"].as_object().into_iter().flatten().filter(|(name, _)| *name != "warnings");
+        let details = details.filter_map(|(name, value)| match value {
+            Value::String(text) if text.contains(' ') && trace.is_some_and(|it| it.contains(text.as_str())) => None,
+            Value::String(text) => Some((name.clone(), if is_masked { "[hidden]" } else { text }.to_owned())),
+            Value::Array(_) | Value::Object(_) if is_masked => None,
+            _ => Some((name.clone(), value.to_string())),
+        });
+        let warnings: Config = serde_json::from_value(status["details"]["warnings"].clone()).unwrap_or_default();
+        let position = trace.and_then(|trace| POSITION.as_ref()?.captures(trace));
         Job {
             task: status["id"].as_u64(),
             state: text(&status["state"]),
             worker: text(&status["worker_id"]),
-            trace: status["trace"].as_str().map(str::to_owned),
+            trace: trace.map(shown),
+            record: position
+                .map(|it| (it[0].to_owned(), format!("records/{}/{}/{}", url::segment(&it[1]), &it[2], &it[3]))),
             restart_count: status["restart_count"].as_u64(),
             next_restart_ms: status["next_restart_ms"].as_i64(),
-            details: details.map(|(name, value)| (name.clone(), detail(value))).collect(),
-            warnings: serde_json::from_value(status["details"]["warnings"].clone()).unwrap_or_default(),
+            details: details.collect(),
+            warnings: warnings.into_iter().map(|(key, message)| (key, shown(&message))).collect(),
         }
+    }
+
+    /// The trace without the record's position, which is a link.
+    fn error(&self) -> &str {
+        let trace = self.trace.as_deref().unwrap_or_default();
+        let rest = self.record.as_ref().and_then(|(label, _)| trace.strip_prefix(label.as_str()));
+        rest.unwrap_or(trace).trim_start_matches(": ")
     }
 
     fn label(&self) -> String {
@@ -60,28 +94,59 @@ impl Job {
 }
 
 #[derive(Serialize)]
-struct Connector {
-    name: String,
+pub(crate) struct Connector {
+    pub(crate) name: String,
     /// `source` or `sink`.
-    kind: String,
+    pub(crate) kind: String,
     class: String,
     instance: Job,
     tasks: Vec<Job>,
+    /// The consumer group, if it is a sink.
+    #[serde(skip)]
+    pub(crate) group: String,
+    #[serde(skip)]
+    pub(crate) configured: Configured,
+    #[serde(skip)]
+    link: String,
+    /// The REST API that has listed it.
+    #[serde(skip)]
+    pub(super) worker_url: String,
 }
 
 impl Connector {
-    fn of(name: &str, status: &Value, config: &Config) -> Connector {
+    fn of(context: &Context, name: &str, status: &Value, config: &Config) -> Connector {
+        let configured = Configured::of(config);
+        let is_masked = context.config().masking.hides(context.principal(), configured.all());
         Connector {
             name: name.to_owned(),
             kind: text(&status["type"]),
             class: config.get(CLASS_KEY).cloned().unwrap_or_default(),
-            instance: Job::of(&status["connector"]),
-            tasks: items(&status["tasks"]).iter().map(Job::of).collect(),
+            instance: Job::of(&status["connector"], is_masked),
+            tasks: items(&status["tasks"]).iter().map(|task| Job::of(task, is_masked)).collect(),
+            group: config.get("consumer.override.group.id").cloned().unwrap_or(format!("connect-{name}")),
+            configured,
+            link: super::link(name),
+            worker_url: String::new(),
         }
     }
 
-    fn link(&self) -> String {
-        super::link(&self.name)
+    /// `list` is the response to `GET /connectors?expand=status&expand=info`.
+    pub(super) fn all_in(context: &Context, list: &Value) -> impl Iterator<Item = Connector> {
+        let connectors = list.as_object().into_iter().flatten();
+        connectors.map(|(name, it)| Connector::of(context, name, &it["status"], &config_of(&it["info"]["config"])))
+    }
+
+    /// Links it below the list of its own Connect cluster.
+    pub(super) fn listed_at(self, path: &str, worker: &Connect) -> Connector {
+        Connector { link: format!("{path}/{}", url::segment(&self.name)), worker_url: worker.url.clone(), ..self }
+    }
+
+    pub(crate) fn link(&self) -> String {
+        self.link.clone()
+    }
+
+    pub(crate) fn is_sink(&self) -> bool {
+        self.kind == "sink"
     }
 
     fn plugin(&self) -> &str {
@@ -96,12 +161,12 @@ impl Connector {
         self.tasks.iter().filter(|task| task.state == state).count()
     }
 
-    fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.jobs().any(|job| job.state == FAILED)
     }
 
     /// A running connector has the state of its tasks.
-    fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         match self.tasks_in(FAILED) {
             _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => {
                 self.instance.label()
@@ -111,7 +176,7 @@ impl Connector {
         }
     }
 
-    fn tone(&self) -> &'static str {
+    pub(crate) fn tone(&self) -> &'static str {
         match self.label().as_str() {
             "failed" => "bad",
             "degraded" => "warn",
@@ -119,7 +184,7 @@ impl Connector {
         }
     }
 
-    fn first_error(&self) -> Option<String> {
+    pub(super) fn first_error(&self) -> Option<String> {
         let trace = self.jobs().find_map(|job| job.trace.as_deref())?;
         Some(trace.lines().next()?.chars().take(ERROR_CHARS).collect())
     }
@@ -133,6 +198,9 @@ struct List {
     #[serde(skip)]
     clusters: Vec<(String, String, bool)>,
     is_configured: bool,
+    /// Where the console looks for a worker.
+    #[serde(skip)]
+    default_url: Option<String>,
     connectors: Vec<Connector>,
     listing: Listing,
 }
@@ -140,14 +208,15 @@ struct List {
 pub(crate) async fn list(context: Context) -> Outcome {
     let (topic, clusters) = (crate::topics::scope(&context).await?, context.connect_clusters());
     let mut listing = Listing::new(&context, "name");
+    let default_url = context.config().default_connect_url.clone();
     let Some(worker) = context.connect()? else {
-        return context
-            .page("Connect", &List { topic, clusters, is_configured: false, connectors: Vec::new(), listing });
+        return context.page(
+            "Connect",
+            &List { topic, clusters, is_configured: false, default_url, connectors: Vec::new(), listing },
+        );
     };
     let all = worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None).await?;
-    let connector =
-        |(name, it): (&String, &Value)| Connector::of(name, &it["status"], &config_of(&it["info"]["config"]));
-    let mut connectors: Vec<Connector> = all.as_object().into_iter().flatten().map(connector).collect();
+    let mut connectors: Vec<Connector> = Connector::all_in(&context, &all).collect();
     connectors.retain(|it| listing.matches(&format!("{} {}", it.name, it.plugin())));
     if let Some(topic) = &topic {
         let users = super::topics::users(&context, &worker, &all, topic).await;
@@ -158,13 +227,17 @@ pub(crate) async fn list(context: Context) -> Outcome {
         connectors.sort_by_cached_key(|it| (!it.has_failed(), it.instance.state.clone()));
     }
     let connectors = listing.page_of(connectors);
-    context.page("Connect", &List { topic, clusters, is_configured: true, connectors, listing })
+    context.page("Connect", &List { topic, clusters, is_configured: true, default_url, connectors, listing })
 }
 
 #[derive(Serialize, Template)]
 #[template(path = "connect/connector.html")]
 struct Detail {
     connector: Connector,
+    findings: Findings,
+    /// That of a sink's group.
+    lag: Option<Lag>,
+    graphs: Panel,
     /// The topics that the connector has used.
     topics: Vec<String>,
     /// With masked secrets.
@@ -176,11 +249,38 @@ pub(super) async fn show(context: Context) -> Outcome {
     let (status, topics) = (part(&worker, name, "status"), part(&worker, name, "topics"));
     let (config, status, topics) = join3(stored_config(&worker, name), status, topics).await;
     let config = config?;
-    let connector = Connector::of(name, &status?, &config);
+    let connector = Connector::of(&context, name, &status?, &config);
     // The worker's topic tracking may be off.
     let topics = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
     let config = masker(&worker, &connector.class).await.mask_all(&config);
-    context.page(name, &Detail { connector, topics, config })
+    let subject = match connector.is_sink() {
+        true => traffic::Subject::Group(connector.group.clone()),
+        false => traffic::Subject::Connector(name.to_owned()),
+    };
+    let (findings, lag, graphs) =
+        tokio::join!(findings(&context, &connector), lag_of(&context, &connector), history::graphs(&context, subject));
+    context.page(name, &Detail { connector, findings, lag, graphs, topics, config })
+}
+
+async fn findings(context: &Context, connector: &Connector) -> Findings {
+    let subject = conditions::Subject { connector: Some(connector.name.clone()), ..Default::default() };
+    let mut findings = Findings::of(context, subject).await;
+    for row in &mut findings.rows {
+        let start = row.cause.lines().next().unwrap_or_default();
+        if connector.jobs().filter_map(|job| job.trace.as_ref()).any(|it| it == MASKED_ERROR || it.contains(start)) {
+            "see the error below".clone_into(&mut row.cause);
+        }
+    }
+    findings
+}
+
+async fn lag_of(context: &Context, connector: &Connector) -> Option<Lag> {
+    let group = connector.is_sink().then_some(connector.group.as_str())?;
+    // A task that fails at its first record has neither an offset nor an assignment.
+    let assigned = connector.configured.names.iter().map(|topic| TopicPartition::new(topic.as_str(), 0)).collect();
+    let mut positions = lag::in_records(context, &[(group, false)], &[(group, assigned)].into()).await;
+    lag::add_time(context, &mut positions).await;
+    Some(Lag::of(positions.first()?))
 }
 
 pub(super) async fn part(worker: &Connect, connector: &str, part: &str) -> Result<Value, Error> {

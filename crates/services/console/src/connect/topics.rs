@@ -6,15 +6,43 @@ use futures_util::future::join_all;
 use regex::RegexBuilder;
 use serde_json::Value;
 
-use super::items;
 use super::status::part;
+use super::{Config, items};
 use crate::frame::{Connect, Context};
 
-const TOPIC_KEYS: [&str; 4] = ["topics", "topic", "kafka.topic", "errors.deadletterqueue.topic.name"];
+const DEAD_LETTER_KEY: &str = "errors.deadletterqueue.topic.name";
+const TOPIC_KEYS: [&str; 4] = ["topics", "topic", "kafka.topic", DEAD_LETTER_KEY];
 /// The REST API returns the topics of one connector at a time.
 const MAX_LOOKUPS: usize = 256;
 const LOOKUPS_AT_ONCE: usize = 16;
 const MAX_PATTERN_BYTES: usize = 256 << 10;
+
+/// The topics in a connector's configuration.
+#[derive(Clone, Default)]
+pub(crate) struct Configured {
+    /// What it reads or writes.
+    pub(crate) names: BTreeSet<String>,
+    /// Whether these are all. A pattern can add some, and so can a source's transforms.
+    is_complete: bool,
+    pub(crate) dead_letters: Option<String>,
+}
+
+impl Configured {
+    pub(super) fn of(config: &Config) -> Configured {
+        let value = |key: &str| config.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+        let lists = TOPIC_KEYS.iter().filter(|key| **key != DEAD_LETTER_KEY).filter_map(|key| value(key));
+        let names: BTreeSet<String> = lists.flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect();
+        let is_routed = value("topics").is_none() && value("transforms").is_some();
+        let is_literal = !names.is_empty() && !names.iter().any(|it| it.contains('$'));
+        let is_complete = is_literal && !is_routed && value("topics.regex").is_none();
+        Configured { names, is_complete, dead_letters: value(DEAD_LETTER_KEY).map(str::to_owned) }
+    }
+
+    /// `None` if the connector's records can be of any topic.
+    pub(crate) fn all(&self) -> Option<&BTreeSet<String>> {
+        self.is_complete.then_some(&self.names)
+    }
+}
 
 /// `all` is the response to `GET /connectors?expand=info`.
 pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topic: &str) -> BTreeSet<String> {

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 const STYLE: &str = concat!(
     include_str!("../../assets/console.css"),
     include_str!("../../assets/components.css"),
+    include_str!("../../assets/flow.css"),
     include_str!("../../assets/records.css"),
 );
 
@@ -18,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../assets/console.js"),
     include_str!("../../assets/records.js"),
     include_str!("../../assets/json.js"),
+    include_str!("../../assets/highlight.js"),
     include_str!("../../assets/time.js"),
 );
 

@@ -1,5 +1,6 @@
 //! The console's keys. In a node they have the prefix `vltava.console.`.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ::config::service::console::KEYS;
@@ -30,6 +31,8 @@ pub struct ConsoleConfig {
     /// The time limit of one call that reads from the cluster.
     pub(crate) timeout: Duration,
     pub(crate) connect_url: Option<String>,
+    /// Where the console looks for a worker if it has no `connect_url`.
+    pub(crate) default_connect_url: Option<String>,
     pub(crate) registry_url: Option<String>,
     /// The `ssl.truststore.*` keys, for Connect and the registry. A certificate would be an identity of the console.
     pub(crate) trust: Properties,
@@ -60,6 +63,21 @@ impl ConsoleConfig {
         self.login != Login::None
     }
 
+    /// Whether Kafka or a service keeps its own state in the topic.
+    pub(crate) fn is_internal(&self, topic: &str) -> bool {
+        types::is_internal(topic) || self.service_topics.iter().any(|it| it == topic)
+    }
+
+    /// Without `connect.url`, uses the worker at this URL whenever one of the same cluster runs there. This has no effect
+    /// with a login, whose credentials must go only where the operator has chosen, or on other addresses than loopback.
+    pub fn look_for_connect_at(&mut self, url: &str) {
+        let is_loopback = |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+        let is_local = self.server.listeners.iter().all(|listener| is_loopback(&listener.host));
+        if is_local && self.login == Login::None && self.connect_url.is_none() {
+            self.default_connect_url = Some(url.to_owned());
+        }
+    }
+
     /// Reads the keys that docs/console.md lists. Also returns a warning for each key that has no effect.
     pub fn from_properties<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,
@@ -85,6 +103,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         idle_timeout: duration(keys, "session.idle.timeout.ms")?,
         timeout: duration(keys, "page.timeout.ms")?,
         connect_url: service_url(keys, "connect.url")?,
+        default_connect_url: None,
         registry_url: service_url(keys, "registry.url")?,
         trust: keys.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.truststore.")).collect(),
         connect_clusters: named_urls(keys, "connect.NAME.url")?,
@@ -127,7 +146,7 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
         _ => {}
     }
     if client.client_id.is_empty() {
-        client.client_id = "vltava-console".to_owned();
+        client.client_id = traffic::CONSOLE_CLIENT_ID.to_owned();
     }
     Ok(client)
 }
@@ -211,6 +230,17 @@ mod tests {
         let (config, warnings) = with(&set).unwrap();
         assert_eq!((config.client.sasl_username, config.client.ssl_key_location), (None, None));
         assert!(matches!(config.login, Login::Sasl(_)) && warnings[0].contains("`sasl.username` has no effect"));
+    }
+
+    #[test]
+    fn only_a_local_console_without_a_login_looks_for_a_worker() {
+        let looks = |key| {
+            let (mut config, _) = with(&[key]).unwrap();
+            config.look_for_connect_at("http://localhost:1");
+            config.default_connect_url.is_some()
+        };
+        assert!(looks(("read.only", "false")));
+        assert!(!looks(("listeners", "http://0.0.0.0:0")) && !looks(("security.protocol", "SASL_PLAINTEXT")));
     }
 
     #[test]

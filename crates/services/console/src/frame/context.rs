@@ -142,7 +142,19 @@ impl Context {
 
     /// Connect's REST API with the user's credentials. `None` if no worker is configured.
     pub(crate) fn connect(&self) -> Result<Option<Connect>, Error> {
-        Connect::of(&self.visit, &self.session)
+        self.visit.connect_url.as_ref().map(|url| Connect::at(url, &self.visit.shared, &self.session)).transpose()
+    }
+
+    /// The same for every Connect cluster, with the absolute path of its list of connectors.
+    pub(crate) fn all_connect_clusters(&self) -> Result<Vec<(String, Connect)>, Error> {
+        let config = self.config();
+        let discovered = self.visit.connect_url.as_ref().filter(|_| self.visit.root == config.prefix);
+        let default = config.connect_url.as_ref().or(discovered).map(|url| (String::new(), url));
+        let named = config.connect_clusters.iter().map(|(name, url)| (format!("{CONNECT_SCOPE}{name}"), url));
+        let clusters = default.into_iter().chain(named).map(|(scope, url)| {
+            Ok((format!("{}{scope}/connect", config.prefix), Connect::at(url, &self.visit.shared, &self.session)?))
+        });
+        clusters.collect()
     }
 
     /// The session's client of the Schema Registry. `None` if no registry is configured.

@@ -69,18 +69,21 @@ pub(crate) fn percent(number: impl Number) -> String {
     show(number.value(), |it| three_digits(it * 100.0) + "%")
 }
 
-/// Milliseconds as `250 ms`, `1.5 s`, `12 min`, `3 h` or `7 days`.
+/// Milliseconds as `250 ms`, `1.5 s`, `4 min 23 s`, `3 h` or `7 days 2 h`.
 pub(crate) fn duration(millis: impl Number) -> String {
     show(millis.value(), |millis| {
-        let (unit, name) = match millis.abs() {
-            ..1e3 => (1.0, "ms"),
-            ..60e3 => (1e3, "s"),
-            ..3600e3 => (60e3, "min"),
-            ..172_800e3 => (3600e3, "h"),
-            _ => (86_400e3, "days"),
+        let short = |value: f64| three_digits(if value.abs() < 10.0 { value } else { value.round() });
+        let (unit, per_large, [large_name, small_name]) = match millis.abs() {
+            ..1e3 => return short(millis) + " ms",
+            ..59.5e3 => return short(millis / 1e3) + " s",
+            ..3599.5e3 => (1e3, 60.0, ["min", "s"]),
+            ..172_770e3 => (60e3, 60.0, ["h", "min"]),
+            _ => (3600e3, 24.0, ["days", "h"]),
         };
-        let value = millis / unit;
-        format!("{} {name}", three_digits(if value.abs() < 10.0 { value } else { value.round() }))
+        let small = (millis / unit).round();
+        let large = format!("{} {large_name}", grouped((small / per_large).trunc()));
+        let rest = (small % per_large).abs();
+        if rest == 0.0 { large } else { format!("{large} {rest} {small_name}") }
     })
 }
 
@@ -153,6 +156,8 @@ mod tests {
         assert_eq!([count(-1_234_567), count(0), count(None::<i64>), count(f64::NAN)], ["-1,234,567", "0", "–", "–"]);
         assert_eq!([bytes(0), bytes(1536), bytes(10 << 20), compact(999_999)], ["0 B", "1.5 KiB", "10 MiB", "1M"]);
         assert_eq!([duration(250), duration(1500), duration(604_800_000)], ["250 ms", "1.5 s", "7 days"]);
+        let durations = [262_800, 3_636_000, 3_599_900, 180_000_000].map(duration);
+        assert_eq!(durations, ["4 min 23 s", "1 h 1 min", "1 h", "2 days 2 h"]);
         assert_eq!([time(86_400_000), time(-1), time(i64::MAX)], ["1970-01-02 00:00:00", "–", "–"]);
     }
 }

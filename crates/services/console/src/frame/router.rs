@@ -16,7 +16,7 @@ use super::attempts::Attempts;
 use super::config::{ConsoleConfig, Login};
 use super::request::{CONNECT_SCOPE, SESSION_COOKIE, Visit};
 use super::session::{Session, Sessions, State};
-use super::{Context, Error, Form, Outcome, assets, audit, fmt, layout, login, oidc, url};
+use super::{Context, Error, Form, Outcome, assets, audit, fmt, layout, login, oidc, services, url};
 use crate::sections::SECTIONS;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -207,7 +207,11 @@ async fn dispatch(
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     }
     let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
-    let context = Context::new(visit.clone(), session, names, body);
+    let mut with_connect = visit.clone();
+    if visit.connect_url.is_none() {
+        with_connect.connect_url = services::discover_connect(&visit.shared, &session).await;
+    }
+    let context = Context::new(with_connect, session, names, body);
     if kind != RouteKind::Change {
         return handler(context).await;
     }

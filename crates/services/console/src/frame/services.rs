@@ -3,18 +3,22 @@
 use std::time::Duration;
 
 use formats::client::{Client, ClientOptions, Credentials};
+use parking_lot::Mutex;
 use reqwest::{Method, header};
 use serde_json::Value;
 
 use super::Error;
 use super::config::ConsoleConfig;
-use super::request::Visit;
+use super::router::Shared;
 use super::session::Session;
 
 /// Connect holds a change until its workers have rebalanced.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// How long a page waits for the worker at the default URL, and how long it is trusted to stay.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(500);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Option<Client>, Error> {
     let Some(url) = &config.registry_url else { return Ok(None) };
@@ -31,18 +35,22 @@ pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Opti
 #[derive(Clone)]
 pub(crate) struct Connect {
     http: reqwest::Client,
-    url: String,
+    pub(crate) url: String,
     credentials: Option<Credentials>,
     timeout: Duration,
 }
 
 impl Connect {
-    pub(super) fn of(visit: &Visit, session: &Session) -> Result<Option<Connect>, Error> {
-        let (shared, Some(url)) = (&visit.shared, visit.connect_url.clone()) else { return Ok(None) };
+    pub(super) fn at(url: &str, shared: &Shared, session: &Session) -> Result<Connect, Error> {
         let http = shared.http.get_or_init(|| connect_client(&shared.config)).clone();
         let http =
             http.map_err(|cause| Error::unavailable(format!("Cannot create the client for Connect: {cause}")))?;
-        Ok(Some(Connect { http, url, credentials: session.credentials.clone(), timeout: shared.config.timeout }))
+        Ok(Connect {
+            http,
+            url: url.to_owned(),
+            credentials: session.credentials.clone(),
+            timeout: shared.config.timeout,
+        })
     }
 
     /// Sends a request. `segments` are not encoded yet, and `query` is encoded or empty. An empty response is `Null`.
@@ -93,6 +101,28 @@ impl Connect {
             _ => Error::unavailable(format!("Cannot reach Connect at {}: {error}", self.url)),
         }
     }
+}
+
+/// The last search for a worker at the default URL: its time, and whether it found one.
+#[derive(Default)]
+struct Discovery(Mutex<(Option<Duration>, bool)>);
+
+/// The default URL, if a worker of this cluster responds there.
+pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Option<String> {
+    let url = shared.config.default_connect_url.as_ref()?;
+    let (discovery, now) = (shared.state.get::<Discovery>(), shared.clock.monotonic());
+    let (searched_at, mut is_found) = *discovery.0.lock();
+    if searched_at.is_none_or(|at| now > at + DISCOVERY_INTERVAL) {
+        let search = async {
+            let worker = Connect::at(url, shared, session).ok()?.call(Method::GET, &[], "", None).await.ok()?;
+            let cluster = session.admin.describe_cluster(false).await.ok()?;
+            Some(worker["kafka_cluster_id"] == cluster.cluster_id.as_str())
+        };
+        // A worker that is only slow stays.
+        is_found = tokio::time::timeout(DISCOVERY_TIMEOUT, search).await.map_or(is_found, |it| it == Some(true));
+        *discovery.0.lock() = (Some(shared.clock.monotonic()), is_found);
+    }
+    is_found.then(|| url.clone())
 }
 
 fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {

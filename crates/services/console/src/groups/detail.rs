@@ -8,9 +8,11 @@ use vltava_client::{AclResourceType, ErrorCode, GroupDescription, GroupKind, Gro
 use wire::DescribeActivityRequest;
 
 use super::lag::{self, Lag, Position, Positions};
-use super::trend::{History, Trend};
+use super::trend::Trend;
 use super::{Head, describe, selection};
+use crate::findings::Findings;
 use crate::frame::{Context, Listing, Outcome, fmt, url};
+use crate::history::{self, Panel};
 use crate::security::AclTable;
 
 #[derive(Serialize, Template)]
@@ -19,6 +21,9 @@ struct Offsets {
     group: Head,
     lag: Lag,
     trend: Trend,
+    findings: Findings,
+    graphs: Panel,
+    dead_letter_topic: Option<String>,
     partition_count: usize,
     partitions: Vec<PartitionRow>,
     listing: Listing,
@@ -44,15 +49,29 @@ impl PartitionRow {
 }
 
 async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positions> {
-    let assigned: Vec<TopicPartition> = group.members.iter().flat_map(|it| &it.assignment).cloned().collect();
+    let assigned = BTreeMap::from([(group.group_id.as_str(), lag::assignment(group))]);
     lag::in_records(context, &[(group.group_id.as_str(), group.kind == GroupKind::Share)], &assigned).await
 }
 
 pub(super) async fn offsets(context: Context) -> Outcome {
     let group = describe(&context).await?;
-    let mut positions = positions_of(&context, &group).await;
-    lag::add_time(&context, &mut positions).await;
-    let positions = positions.pop().unwrap_or_default();
+    let id = &group.group_id;
+    let positions = async {
+        let mut positions = positions_of(&context, &group).await;
+        lag::add_time(&context, &mut positions).await;
+        positions.pop().unwrap_or_default()
+    };
+    let dead_letter_topic = async {
+        (group.kind == GroupKind::Share).then_some(())?;
+        redrive::dead_letter_topic(&context.admin(), id).await.ok()?
+    };
+    let (positions, dead_letter_topic, findings, graphs, mut trends) = tokio::join!(
+        positions,
+        dead_letter_topic,
+        Findings::of(&context, conditions::Subject { group: Some(id.clone()), ..Default::default() }),
+        history::graphs(&context, traffic::Subject::Group(id.clone())),
+        Trend::of_groups(&context, vec![id.clone()]),
+    );
 
     let mut listing = Listing::new(&context, "topic");
     let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
@@ -73,9 +92,19 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     };
     let partitions = listing.page_of(rows).into_iter().map(row).collect();
     let lag = Lag::of(&positions);
-    let trend = context.of_session::<History>().record(&group.group_id, &lag, context.now_ms());
+    let trend = trends.pop().unwrap_or_default().unless_partial(&lag);
     let head = Head::new(&group, "offsets");
-    let page = Offsets { group: head, lag, trend, partition_count: positions.len(), partitions, listing };
+    let page = Offsets {
+        group: head,
+        lag,
+        trend,
+        findings,
+        graphs,
+        dead_letter_topic,
+        partition_count: positions.len(),
+        partitions,
+        listing,
+    };
     context.page(&group.group_id, &page)
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join, join_all};
 use serde::Serialize;
-use vltava_client::{AdminError, ErrorCode, IsolationLevel, OffsetSpec, TopicPartition};
+use vltava_client::{AdminError, ErrorCode, GroupDescription, IsolationLevel, OffsetSpec, TopicPartition};
 
 use crate::frame::{Context, fmt};
 
@@ -21,7 +21,7 @@ const FETCHES_PER_PARTITION: usize = 3;
 
 /// A group's position in one partition.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// For a share group, the start offset.
     pub(super) committed: Option<i64>,
     pub(super) start: Option<i64>,
@@ -43,6 +43,11 @@ impl Position {
         Some(self.start? - self.committed?).filter(|missed| *missed > 0 && !self.is_share)
     }
 
+    /// The offsets of a partition in which the group has no offset.
+    pub(super) fn uncommitted(&self) -> Option<i64> {
+        Some(self.end? - self.start?).filter(|_| self.committed.is_none())
+    }
+
     /// The offset of the oldest unread record, if there is one.
     fn oldest_unread(&self) -> Option<i64> {
         let (offset, end) = (self.committed?.max(self.start.unwrap_or(0)), self.end?);
@@ -50,37 +55,45 @@ impl Position {
     }
 }
 
-pub(super) type Positions = BTreeMap<TopicPartition, Position>;
+pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
 
 /// A group's lag over all its partitions.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Lag {
+pub(crate) struct Lag {
     /// The sum.
-    pub(super) records: Option<i64>,
-    /// Whether the end of a partition is unknown, so that the sum is too low.
+    pub(crate) records: Option<i64>,
+    /// Whether the lag of a partition is unknown, so that the sum may be too low.
     pub(super) is_partial: bool,
+    /// The offsets in the partitions without a committed offset. `auto.offset.reset` decides whether the group reads them.
+    pub(super) uncommitted: i64,
     pub(super) is_upper_bound: bool,
     /// The maximum.
-    pub(super) ms: Option<i64>,
+    pub(crate) ms: Option<i64>,
     /// Whether a timestamp is interpolated or unknown.
     pub(super) is_estimate: bool,
 }
 
 impl Lag {
-    pub(super) fn of(positions: &Positions) -> Lag {
-        let committed = || positions.values().filter(|position| position.committed.is_some());
-        let is_estimate = committed().any(|position| position.lag_ms.is_none() || position.is_interpolated);
+    pub(crate) fn of(positions: &Positions) -> Lag {
+        let all = || positions.values();
+        let is_estimate = all().any(|position| position.lag_ms.is_none() || position.is_interpolated);
         Lag {
-            records: committed().filter_map(|position| position.lag).reduce(i64::saturating_add),
-            is_partial: committed().any(|position| position.lag.is_none()),
-            is_upper_bound: committed().any(|position| position.is_upper_bound),
+            records: all().filter_map(|position| position.lag).reduce(i64::saturating_add),
+            is_partial: all().any(|position| position.lag.is_none()),
+            uncommitted: all().filter_map(Position::uncommitted).fold(0, i64::saturating_add),
+            is_upper_bound: all().any(|position| position.is_upper_bound),
             // The partitions without lag say nothing about those whose timestamps are unknown.
-            ms: committed().filter_map(|position| position.lag_ms).max().filter(|ms| *ms > 0 || !is_estimate),
+            ms: all().filter_map(|position| position.lag_ms).max().filter(|ms| *ms > 0 || !is_estimate),
             is_estimate,
         }
     }
 
-    pub(super) fn records_text(&self) -> String {
+    /// Whether a record has waited for too long.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.ms >= Some(traffic::GroupLag::BEHIND_MS)
+    }
+
+    pub(crate) fn records_text(&self) -> String {
         let sign = match (self.is_partial && self.records.is_some(), self.is_upper_bound) {
             (true, true) => "≈ ",
             (true, false) => "≥ ",
@@ -91,15 +104,16 @@ impl Lag {
     }
 
     /// Explains the sign of `records_text`.
-    pub(super) fn records_note(&self) -> &'static str {
+    pub(crate) fn records_note(&self) -> String {
         match (self.is_partial, self.is_upper_bound) {
-            (true, _) => "a partition is missing",
-            (false, true) => "offsets, with any transaction markers",
-            (false, false) => "records",
+            _ if self.uncommitted > 0 => format!("and up to {} without a commit", fmt::count(self.uncommitted)),
+            (true, _) => "a partition is missing".to_owned(),
+            (false, true) => "offsets, with any transaction markers".to_owned(),
+            (false, false) => "records".to_owned(),
         }
     }
 
-    pub(super) fn time_text(&self) -> String {
+    pub(crate) fn time_text(&self) -> String {
         format!("{}{}", if self.is_estimate && self.ms.is_some() { "≈ " } else { "" }, time_text(self.ms))
     }
 }
@@ -108,9 +122,37 @@ pub(super) fn time_text(lag_ms: Option<i64>) -> String {
     if lag_ms == Some(0) { "0 s".to_owned() } else { fmt::duration(lag_ms) }
 }
 
-/// The positions of each group, with the lag in records. `assigned` adds partitions without a committed offset.
-/// Each id comes with whether it is a share group. The page of a topic gets only that topic's positions.
-pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned: &[TopicPartition]) -> Vec<Positions> {
+/// The partitions of a group's members.
+pub(super) fn assignment(group: &GroupDescription) -> Vec<TopicPartition> {
+    group.members.iter().flat_map(|it| &it.assignment).cloned().collect()
+}
+
+/// A group that has not been described.
+pub(crate) struct Listed<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) is_share: bool,
+    pub(crate) has_members: bool,
+}
+
+/// [`in_records`] for such groups.
+pub(crate) async fn of_listed(context: &Context, groups: &[Listed<'_>]) -> Vec<Positions> {
+    let active: Vec<String> = groups.iter().filter(|it| it.has_members).map(|it| it.id.to_owned()).collect();
+    let described = context.admin().describe_groups(active).await;
+    let errors = described.values().filter_map(|it| it.as_ref().err());
+    report(context, "The assignments of", "group", errors.filter(|it| it.code() != Some(ErrorCode::GroupIdNotFound)));
+    let assigned = described.iter().filter_map(|(id, group)| Some((id.as_str(), assignment(group.as_ref().ok()?))));
+    let ids: Vec<(&str, bool)> = groups.iter().map(|it| (it.id, it.is_share)).collect();
+    in_records(context, &ids, &assigned.collect()).await
+}
+
+/// The positions of each group, with the lag in records. They cover all partitions of the topics in which the group has
+/// an offset or an assignment. Each id comes with whether it is a share group. The page of a topic gets only that topic's
+/// positions.
+pub(crate) async fn in_records(
+    context: &Context,
+    ids: &[(&str, bool)],
+    assigned: &BTreeMap<&str, Vec<TopicPartition>>,
+) -> Vec<Positions> {
     let [consumers, shares]: [Vec<String>; 2] =
         [false, true].map(|is_share| ids.iter().filter(|it| it.1 == is_share).map(|it| it.0.to_owned()).collect());
     let mut committed = context.admin().list_offsets_of_groups(&consumers).await;
@@ -120,7 +162,8 @@ pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned
     report(context, "The start offsets of", "partition", partitions.filter_map(|it| it.as_ref().err()));
     report(context, "The committed offsets of", "group", committed.values().filter_map(|it| it.as_ref().err()));
     let positions_of = |&(id, _): &(&str, bool)| {
-        let mut positions: Positions = assigned.iter().map(|key| (key.clone(), Position::default())).collect();
+        let assigned = assigned.get(id).into_iter().flatten();
+        let mut positions: Positions = assigned.map(|key| (key.clone(), Position::default())).collect();
         for (partition, offset) in committed.remove(id).and_then(Result::ok).unwrap_or_default() {
             positions.entry(partition).or_default().committed = Some(offset);
         }
@@ -135,9 +178,28 @@ pub(super) async fn in_records(context: &Context, ids: &[(&str, bool)], assigned
         positions
     };
     let mut groups: Vec<Positions> = ids.iter().map(positions_of).collect();
+    add_other_partitions(context, &mut groups).await;
     add_log_offsets(context, &mut groups).await;
     super::markers::subtract(&context.admin(), &mut groups).await;
     groups
+}
+
+/// A member may have left before its first commit in a partition, or the partition may be new.
+async fn add_other_partitions(context: &Context, groups: &mut [Positions]) {
+    let topics_of = |positions: &Positions| BTreeSet::from_iter(positions.keys().map(|it| it.topic.to_string()));
+    let topics: BTreeSet<String> = groups.iter().flat_map(topics_of).collect();
+    let described = context.admin().describe_topics(topics).await;
+    // A sink's configuration may name a topic that does not exist yet.
+    let is_absent =
+        |name: &str| described.get(name).is_some_and(|it| it.as_ref().is_err_and(health::snapshot::is_deleted));
+    for positions in groups {
+        positions.retain(|partition, position| position.committed.is_some() || !is_absent(&partition.topic));
+        for topic in topics_of(positions).iter().filter_map(|name| described.get(name)?.as_ref().ok()) {
+            for partition in &topic.partitions {
+                positions.entry(TopicPartition::new(topic.name.as_str(), partition.partition)).or_default();
+            }
+        }
+    }
 }
 
 async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
@@ -155,12 +217,15 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         if !position.is_share {
             position.lag = position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0));
         }
+        if position.uncommitted() == Some(0) {
+            position.lag = Some(0);
+        }
         position.lag_ms = position.lag.filter(|_| position.oldest_unread().is_none()).map(|_| 0);
     }
 }
 
 /// Adds the lag in time to the positions that have unread records.
-pub(super) async fn add_time(context: &Context, groups: &mut [Positions]) {
+pub(crate) async fn add_time(context: &Context, groups: &mut [Positions]) {
     let (admin, now_ms) = (context.admin(), context.now_ms());
     let fetches = plan_fetches(groups);
     let fetched = join_all(fetches.iter().map(|offsets| admin.record_timestamps(offsets.clone()))).await;

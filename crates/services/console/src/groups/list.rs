@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use askama::Template;
-use futures_util::future::join;
 use serde::Serialize;
 
-use super::lag::{self, Lag, Positions};
+use super::lag::{self, Lag, Listed, Positions};
 use super::summaries::{self, Summary};
-use super::trend::{History, Trend};
+use super::trend::Trend;
 use crate::frame::{Context, Error, Link, Listing, Outcome, fmt};
 
 const PAGE_SIZE: usize = 50;
@@ -89,24 +88,24 @@ pub(crate) async fn show(context: Context) -> Outcome {
         let positions = positions_of(&context, &found.groups).await;
         (found.groups, positions, found.total, next)
     };
-    join(summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions)).await;
-
-    let (history, now_ms) = (context.of_session::<History>(), context.now_ms());
-    let row = |(group, positions): (Summary, Positions)| {
+    let trends = Trend::of_groups(&context, groups.iter().map(|it| it.id.clone()).collect());
+    let (trends, (), ()) =
+        tokio::join!(trends, summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions));
+    let row = |((group, positions), trend): ((Summary, Positions), Trend)| {
         let lag = Lag::of(&positions);
         let topics: BTreeSet<&str> = positions.keys().map(|partition| &*partition.topic).collect();
         let topics = topics.into_iter().map(str::to_owned).collect();
-        let series = topic.as_ref().map_or_else(|| group.id.clone(), |topic| format!("{topic}\0{}", group.id));
-        Row { trend: history.record(&series, &lag, now_ms), group, topics, lag }
+        Row { trend: trend.unless_partial(&lag), group, topics, lag }
     };
-    let groups = groups.into_iter().zip(positions).map(row).collect();
+    let groups = groups.into_iter().zip(positions).zip(trends).map(row).collect();
     let first = after.map(|_| context.link().with("page", ""));
     context.page("Consumer groups", &Page { topic, groups, total, next, first, listing, is_by_lag })
 }
 
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
-    let ids: Vec<(&str, bool)> = groups.iter().map(|group| (group.id.as_str(), group.kind == "share")).collect();
-    lag::in_records(context, &ids, &[]).await
+    let listed =
+        groups.iter().map(|it| Listed { id: &it.id, is_share: it.kind == "share", has_members: it.state != "Empty" });
+    lag::of_listed(context, &Vec::from_iter(listed)).await
 }
 
 /// One page of the groups with the largest lag, their positions, and the number of groups that match the search.

@@ -1,8 +1,10 @@
-//! The pages of consumer and share groups: lag, members, rebalances, offset reset and deletion.
+//! The pages of consumer and share groups: lag, members, rebalances, dead letters, offset reset and deletion.
 
+pub(crate) mod behind;
+mod dead_letters;
 mod delete;
 mod detail;
-mod lag;
+pub(crate) mod lag;
 mod list;
 mod markers;
 mod reset;
@@ -23,6 +25,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/groups/{group}/members", detail::members),
         Route::get("/groups/{group}/rebalances", detail::rebalances),
         Route::get("/groups/{group}/acls", detail::acls),
+        Route::get("/groups/{group}/dead-letters", dead_letters::show),
+        Route::check("/groups/{group}/count-redrive", dead_letters::count),
+        Route::change("/groups/{group}/redrive", dead_letters::submit),
         Route::get("/groups/{group}/reset", reset::preview),
         Route::change("/groups/{group}/reset", reset::apply),
         Route::get("/groups/{group}/delete", delete::show),
@@ -31,12 +36,12 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn link(id: &str) -> String {
+pub(crate) fn link(id: &str) -> String {
     format!("groups/{}", url::segment(id))
 }
 
 /// A group id as the text of a link or a heading. Kafka allows the empty id.
-fn label(id: &str) -> &str {
+pub(crate) fn label(id: &str) -> &str {
     if id.trim().is_empty() { "(blank id)" } else { id }
 }
 

@@ -1,71 +1,48 @@
-//! The recent lag of the groups that a session has looked at.
-//!
-//! The console has no permissions of its own, so it cannot sample in the background. An open page adds a sample with
-//! each refresh.
+//! Whether the lag of a group grows, from the last ten minutes of its coordinator's history.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
-
-use parking_lot::Mutex;
 use serde::Serialize;
+use traffic::{Axis, GraphQuery, Query, Subject};
 
 use super::lag::Lag;
-use crate::frame::chart::{Chart, Sparkline};
-use crate::frame::fmt;
+use crate::frame::Context;
+use crate::frame::chart::Sparkline;
+use crate::history::Reports;
 
-/// The history keeps one sample for each interval of this length.
-const STEP_MS: i64 = 10_000;
-const MAX_SAMPLES: i64 = 60;
-/// A further group replaces the one that was viewed least recently.
-const MAX_GROUPS: usize = 128;
-/// The direction depends on this number of the latest samples.
-const DIRECTION_SAMPLES: usize = 12;
-
-#[derive(Clone, Copy, Debug)]
-struct Sample {
-    /// The time, in steps since 1970.
-    step: i64,
-    records: i64,
-}
-
-/// The samples of one session.
-#[derive(Default)]
-pub(super) struct History {
-    /// By the hash of the group id, which may have 32 KiB.
-    groups: Mutex<HashMap<u64, VecDeque<Sample>>>,
-    hasher: RandomState,
-}
-
-impl History {
-    /// Records the current lag, and returns the trend that ends with it. An incomplete sum has no trend.
-    pub(super) fn record(&self, group: &str, lag: &Lag, now_ms: i64) -> Trend {
-        let Some(records) = lag.records.filter(|_| !lag.is_partial) else { return Trend::default() };
-        let (key, current) = (self.hasher.hash_one(group), Sample { step: now_ms / STEP_MS, records });
-        let mut groups = self.groups.lock();
-        if groups.len() >= MAX_GROUPS && !groups.contains_key(&key) {
-            let oldest = groups.iter().min_by_key(|(_, samples)| samples.back().map(|it| it.step)).map(|(key, _)| *key);
-            groups.retain(|key, _| Some(*key) != oldest);
-        }
-        let stored = groups.entry(key).or_default();
-        stored.retain(|sample| (0..MAX_SAMPLES).contains(&(current.step - sample.step)));
-        let samples: Vec<Sample> = stored.iter().copied().chain([current]).collect();
-        if stored.back().is_none_or(|last| last.step < current.step) {
-            stored.push_back(current);
-        }
-        Trend { direction: direction(&samples), samples }
-    }
-}
+const STEP_MS: i64 = 30_000;
+const POINTS: usize = 20;
+/// The direction depends on the latest points. With fewer than two minutes, a single commit would decide it.
+const DIRECTION_POINTS: usize = 10;
+const MIN_DIRECTION_POINTS: usize = 6;
 
 /// How a group's lag has changed.
 #[derive(Default, Serialize)]
 pub(super) struct Trend {
-    /// `growing`, `falling` or `steady`. `None` until there are two samples.
+    /// `growing`, `falling` or `steady`. `None` until there are enough samples, and for a partial lag.
     pub(super) direction: Option<&'static str>,
     #[serde(skip)]
-    samples: Vec<Sample>,
+    values: Vec<Option<f64>>,
 }
 
 impl Trend {
+    /// One for each group. On the page of a topic, it covers that topic.
+    pub(super) async fn of_groups(context: &Context, ids: Vec<String>) -> Vec<Trend> {
+        let axis = Axis::until(context.now_ms(), STEP_MS, POINTS);
+        let topic = Some(context.name("topic").to_owned()).filter(|it| !it.is_empty());
+        let graphs = ids.into_iter().map(|id| GraphQuery { subject: Subject::Group(id), topic: topic.clone(), axis });
+        let query = Query { graphs: graphs.collect(), ..Query::default() };
+        let reports = Reports::read(context, &query).await;
+        let trend = |index| {
+            let values: Vec<_> = reports.line(&query, index).into_iter().map(|it| Some(f64::from(it?[0]))).collect();
+            Trend { direction: direction(&Vec::from_iter(values.iter().flatten().copied())), values }
+        };
+        (0..query.graphs.len()).map(trend).collect()
+    }
+
+    /// A lag that lacks a partition can fall while the group gets further behind.
+    pub(super) fn unless_partial(self, lag: &Lag) -> Trend {
+        if lag.is_partial && self.direction != Some("growing") { Trend::default() } else { self }
+    }
+
     /// The CSS class of the direction.
     pub(super) fn tone(&self) -> &'static str {
         match self.direction {
@@ -76,29 +53,19 @@ impl Trend {
     }
 
     pub(super) fn sparkline(&self) -> Sparkline {
-        Sparkline { values: self.samples.iter().map(|sample| Some(sample.records as f64)).collect() }
-    }
-
-    /// `None` until the samples cover two steps.
-    pub(super) fn chart(&self) -> Option<Chart> {
-        let (first, last) = (self.samples.first()?.step, self.samples.last()?.step);
-        let mut values = vec![None; (last - first) as usize + 1];
-        for sample in &self.samples {
-            values[(sample.step - first) as usize] = Some(sample.records as f64);
-        }
-        let chart = Chart::new("Lag in records", first * STEP_MS, STEP_MS, fmt::compact);
-        (first < last).then(|| chart.series("Lag", values))
+        Sparkline { values: self.values.clone() }
     }
 }
 
-/// The lag of a healthy group rises and falls with each commit. So it counts as growing only if all newer samples are
+/// The lag of a healthy group rises and falls with each commit. So it counts as growing only if all newer values are
 /// above all older ones.
-fn direction(samples: &[Sample]) -> Option<&'static str> {
-    let recent = &samples[samples.len().saturating_sub(DIRECTION_SAMPLES)..];
-    let range = |half: &[Sample]| half.iter().map(|it| it.records).min().zip(half.iter().map(|it| it.records).max());
-    let (older, newer) = recent.split_at(recent.len() / 2);
+fn direction(values: &[f64]) -> Option<&'static str> {
+    let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];
+    let range = |half: &[f64]| half.iter().copied().reduce(f64::min).zip(half.iter().copied().reduce(f64::max));
+    let (older, newer) = Some(recent).filter(|it| it.len() >= MIN_DIRECTION_POINTS)?.split_at(recent.len() / 2);
     let ((older_min, older_max), (newer_min, newer_max)) = (range(older)?, range(newer)?);
-    Some(match (newer_min > older_max, newer_max < older_min) {
+    // A coordinator samples once a minute, so the halves can share a value.
+    Some(match (newer_min >= older_max && newer_max > older_max, newer_max <= older_min && newer_min < older_min) {
         (true, _) => "growing",
         (_, true) => "falling",
         _ => "steady",
@@ -109,31 +76,12 @@ fn direction(samples: &[Sample]) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn lag(records: i64) -> Lag {
-        Lag { records: Some(records), ..Lag::default() }
-    }
-
     #[test]
-    fn the_direction_ignores_the_rise_between_commits() {
-        let direction_of = |lags: &[i64]| {
-            let history = History::default();
-            lags.iter().zip(0..).map(|(it, step)| history.record("g", &lag(*it), step * STEP_MS)).last()?.direction
-        };
-        assert_eq!(direction_of(&[5]), None);
-        assert_eq!(direction_of(&[5, 90, 0, 80, 10, 95]), Some("steady"));
-        assert_eq!(direction_of(&[5, 90, 100, 180]), Some("growing"));
-        assert_eq!(direction_of(&[500, 400, 100, 0]), Some("falling"));
-    }
-
-    #[test]
-    fn the_history_is_bounded_and_survives_a_clock_that_goes_back() {
-        let history = History::default();
-        for step in 0..200 {
-            history.record("busy", &lag(step), step * STEP_MS);
-            history.record(&step.to_string(), &lag(step), step * STEP_MS);
-        }
-        assert_eq!(history.groups.lock().len(), MAX_GROUPS);
-        assert_eq!(history.record("busy", &lag(1), 200 * STEP_MS).samples.len(), MAX_SAMPLES as usize);
-        assert!(history.record("busy", &lag(1), 0).chart().is_none());
+    fn the_direction_needs_minutes_and_ignores_the_rise_between_commits() {
+        assert_eq!(direction(&[500.0, 400.0]), None);
+        assert_eq!(direction(&[5.0, 90.0, 0.0, 80.0, 10.0, 95.0]), Some("steady"));
+        assert_eq!(direction(&[7.0; 6]), Some("steady"));
+        assert_eq!(direction(&[5.0, 5.0, 90.0, 90.0, 180.0, 180.0]), Some("growing"));
+        assert_eq!(direction(&[500.0, 400.0, 300.0, 200.0, 100.0, 0.0]), Some("falling"));
     }
 }

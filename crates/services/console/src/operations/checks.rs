@@ -41,7 +41,7 @@ struct Node {
 
 pub(super) async fn health(context: Context) -> Outcome {
     let (findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
-    let findings = Findings::new(findings);
+    let findings = Findings::new(&context, findings);
     let (brokers, partitions) = (snapshot.brokers.len(), snapshot.partitions.len());
     let is_healthy = !findings.has_error();
     context.page("Health check", &Health { checked_at_ms: context.now_ms(), is_healthy, brokers, partitions, findings })
@@ -51,13 +51,14 @@ pub(super) async fn safe_to_stop(context: Context) -> Outcome {
     let admin = context.admin();
     let mut page = SafeToStop { checked_at_ms: context.now_ms(), findings: Findings::default(), nodes: Vec::new() };
     match voters::read_or_finding(&admin, STYLE).await? {
-        Err(finding) => page.findings = Findings::new(vec![finding]),
+        Err(finding) => page.findings = Findings::new(&context, vec![finding]),
         Ok(voters) => {
             let snapshot = Snapshot::read(&admin, Parts::default(), STYLE).await?;
             let ids: BTreeSet<i32> =
                 snapshot.brokers.keys().copied().chain(voters.members.iter().map(|it| it.id)).collect();
             let nodes = ids.into_iter().map(|id| {
-                let findings = Findings::new(health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error));
+                let findings =
+                    Findings::new(&context, health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error));
                 let is_down = snapshot.brokers.contains_key(&id) && !snapshot.is_alive(id);
                 Node { id, is_down, is_safe: !findings.has_error(), findings }
             });

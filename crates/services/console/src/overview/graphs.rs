@@ -1,15 +1,17 @@
-//! The graphs of the last hour: the samples of all brokers on one time axis.
+//! The graphs of brokers: their samples on one time axis.
 
 use serde::Serialize;
+use traffic::Query;
+use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Sample;
 
 use crate::frame::chart::Chart;
-use crate::frame::fmt;
+use crate::frame::{Context, fmt};
+use crate::history::{self, HOUR_MS, LONG_STEP_MS, Panel};
 use crate::survey::Survey;
 
-/// The axis covers what the brokers know, within these limits.
+/// The axis covers what the brokers know, and at least this time.
 const MIN_SPAN_MS: i64 = 5 * 60_000;
-const MAX_SPAN_MS: i64 = 60 * 60_000;
 /// A longer axis combines several samples into one point.
 const MAX_POINTS: i64 = 120;
 /// All brokers take their samples within this time after an interval begins.
@@ -18,39 +20,53 @@ const SAMPLING_DELAY_MS: i64 = 1_500;
 const MAX_LINES: usize = 6;
 
 #[derive(Serialize)]
-pub(super) struct Graphs {
+pub(crate) struct Graphs {
     pub(super) bytes_in_per_sec: Option<f64>,
     pub(super) bytes_out_per_sec: Option<f64>,
     pub(super) log_bytes: Option<f64>,
-    pub(super) charts: Vec<Chart>,
+    #[serde(flatten)]
+    pub(crate) panel: Panel,
 }
 
 type Line = Vec<Option<f64>>;
 
 impl Graphs {
-    /// `None` if no broker has responded.
-    pub(super) fn of(survey: &Survey) -> Option<Graphs> {
-        let (_, newest) = survey.responses().max_by_key(|(_, response)| response.now_at_ms)?;
-        let brokers = survey.responses().map(|(id, response)| (id, &response.samples[..])).collect();
-        let history = History::new(brokers, newest.now_at_ms, newest.sample_interval_ms.into());
+    /// Makes a request include the samples for the chosen time range.
+    pub(crate) fn request(context: &Context, request: DescribeActivityRequest) -> DescribeActivityRequest {
+        let query = Query { samples_of_day: history::span_ms(context) > HOUR_MS, ..Query::default() };
+        history::request(DescribeActivityRequest { include_history: true, ..request }, &query)
+    }
+
+    /// The graphs of one broker, or of all. `None` if none of them has responded.
+    pub(crate) fn of(context: &Context, survey: &Survey, broker: Option<i32>) -> Option<Graphs> {
+        let responses = || survey.responses().filter(|(id, _)| broker.is_none_or(|broker| broker == *id));
+        let (_, newest) = responses().max_by_key(|(_, response)| response.now_at_ms)?;
+        let brokers: Vec<_> = responses().map(|(id, response)| (id, &response.samples[..])).collect();
+        let (now_ms, interval_ms) = (newest.now_at_ms, newest.sample_interval_ms.into());
+        let recent = History::new(brokers.clone(), now_ms, interval_ms, MIN_SPAN_MS);
+        let history = History::new(brokers, now_ms, interval_ms, history::span_ms(context));
         let (bytes_in, bytes_out) = (history.sum(|it| it.bytes_in_per_sec), history.sum(|it| it.bytes_out_per_sec));
         let log_bytes = history.sum(|it| it.log_bytes as f64);
-        let latest = |line: &Line| line.iter().rev().find_map(|value| *value);
+        let latest = |value| recent.sum(value).into_iter().rev().flatten().next();
+        let latency = if broker.is_some() { "Latency" } else { "Latency of the slowest broker" };
         let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
         let millis = |micros: fn(&Sample) -> i64| history.combine(|it| micros(it) as f64 / 1e3, f64::max);
         Some(Graphs {
-            bytes_in_per_sec: latest(&bytes_in),
-            bytes_out_per_sec: latest(&bytes_out),
-            log_bytes: latest(&log_bytes),
-            charts: vec![
-                chart("Throughput", fmt::byte_rate).series("In", bytes_in).series("Out", bytes_out),
-                chart("Records", fmt::rate).series("In", history.sum(|it| it.records_in_per_sec)),
-                chart("Latency of the slowest broker", fmt::duration)
-                    .series("Produce p50", millis(|it| it.produce_p50_micros))
-                    .series("Produce p99", millis(|it| it.produce_p99_micros))
-                    .series("Fetch p99", millis(|it| it.fetch_p99_micros)),
-                history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes),
-            ],
+            bytes_in_per_sec: latest(|it| it.bytes_in_per_sec),
+            bytes_out_per_sec: latest(|it| it.bytes_out_per_sec),
+            log_bytes: latest(|it| it.log_bytes as f64),
+            panel: Panel::new(
+                context,
+                vec![
+                    chart("Throughput", fmt::byte_rate).series("In", bytes_in).series("Out", bytes_out),
+                    chart("Records", fmt::rate).series("In", history.sum(|it| it.records_in_per_sec)),
+                    chart(latency, fmt::duration)
+                        .series("Produce p50", millis(|it| it.produce_p50_micros))
+                        .series("Produce p99", millis(|it| it.produce_p99_micros))
+                        .series("Fetch p99", millis(|it| it.fetch_p99_micros)),
+                    history.add_disk_lines(chart("Disk use", fmt::bytes), log_bytes),
+                ],
+            ),
         })
     }
 }
@@ -65,12 +81,14 @@ struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    fn new(brokers: Vec<(i32, &'a [Sample])>, now_ms: i64, interval_ms: i64) -> History<'a> {
+    fn new(brokers: Vec<(i32, &'a [Sample])>, now_ms: i64, interval_ms: i64, max_span_ms: i64) -> History<'a> {
         let interval_ms = interval_ms.max(1_000);
         let oldest_ms = brokers.iter().filter_map(|(_, samples)| samples.first()).map(|it| it.at_ms).min();
         let age_ms = now_ms - oldest_ms.unwrap_or(now_ms);
-        let span_ms = age_ms.clamp(MIN_SPAN_MS, MAX_SPAN_MS);
-        let step_ms = ((span_ms - 1) / (MAX_POINTS * interval_ms) + 1) * interval_ms;
+        let span_ms = age_ms.clamp(MIN_SPAN_MS, max_span_ms);
+        // Samples that are older than an hour are further apart.
+        let unit_ms = if span_ms > HOUR_MS { LONG_STEP_MS } else { interval_ms };
+        let step_ms = ((span_ms - 1) / (MAX_POINTS * unit_ms) + 1) * unit_ms;
         // Brokers that have just started have only one sample, which must not be omitted.
         let complete_ms = if age_ms < interval_ms { now_ms } else { now_ms - SAMPLING_DELAY_MS };
         let end_ms = (complete_ms / interval_ms + 1) * interval_ms;
@@ -124,7 +142,7 @@ mod tests {
     #[test]
     fn brokers_are_added_and_an_interval_that_only_some_have_sampled_is_omitted() {
         let (early, late) = (samples([20, 10, 0]), samples([10]));
-        let history = History::new(vec![(1, &early), (2, &late)], NOW_MS, 10_000);
+        let history = History::new(vec![(1, &early), (2, &late)], NOW_MS, 10_000, HOUR_MS);
         assert!(history.sum(|it| it.bytes_in_per_sec).ends_with(&[None, Some(10.0), Some(20.0)]));
         assert!(history.combine(|it| it.produce_p99_micros as f64, f64::max).iter().all(Option::is_none));
     }
@@ -132,7 +150,14 @@ mod tests {
     #[test]
     fn an_hour_is_averaged_into_fewer_points() {
         let hour = samples((0..=400).rev().map(|index| index * 10));
-        let line = History::new(vec![(1, &hour)], NOW_MS, 10_000).sum(|it| it.bytes_in_per_sec);
+        let line = History::new(vec![(1, &hour)], NOW_MS, 10_000, HOUR_MS).sum(|it| it.bytes_in_per_sec);
         assert_eq!(line, [Some(10.0); MAX_POINTS as usize]);
+    }
+
+    #[test]
+    fn the_sparse_samples_of_earlier_hours_leave_no_gaps() {
+        let samples = samples((13..24).rev().map(|index| index * 300).chain((0..=360).rev().map(|index| index * 10)));
+        let line = History::new(vec![(1, &samples)], NOW_MS, 10_000, traffic::DAY_MS).sum(|it| it.bytes_in_per_sec);
+        assert_eq!(line, [Some(10.0); 23]);
     }
 }

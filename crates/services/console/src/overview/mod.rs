@@ -1,6 +1,6 @@
-//! The first page: the cluster's health in one sentence, its nodes, and graphs of the last hour.
+//! The first page: what is wrong, then the cluster's graphs and nodes.
 
-mod graphs;
+pub(crate) mod graphs;
 pub(crate) mod nodes;
 mod verdict;
 
@@ -12,6 +12,7 @@ use self::graphs::Graphs;
 use self::nodes::{Node, Quorum};
 use self::verdict::Verdict;
 use crate::frame::{Context, Outcome, Route, fmt};
+use crate::groups::behind::{self, Behind};
 use crate::survey::Survey;
 
 /// The most topics with problems that the page examines. The full health check examines all topics.
@@ -26,6 +27,7 @@ pub(crate) fn routes() -> Vec<Route> {
 struct Overview {
     cluster_id: String,
     health: Verdict,
+    groups_behind: Vec<Behind>,
     brokers: usize,
     running_brokers: usize,
     topics: Option<i32>,
@@ -38,15 +40,20 @@ struct Overview {
 async fn overview(context: Context) -> Outcome {
     let request = health::alerts::request(DescribeActivityRequest {
         include_status: true,
-        include_history: true,
         include_topics: true,
         only_unhealthy_topics: true,
         limit: MAX_EXAMINED_TOPICS,
         ..Default::default()
     });
+    let request = Graphs::request(&context, request);
     // Without a quorum, a broker holds DescribeQuorum and all later requests of its connection.
     let admin = context.second_admin()?;
-    let (survey, quorum) = tokio::join!(Survey::take(&context, &request), admin.describe_quorum());
+    let (survey, quorum, connectors, groups_behind) = tokio::join!(
+        Survey::take(&context, &request),
+        admin.describe_quorum(),
+        crate::connect::failures(&context),
+        behind::find(&context),
+    );
     let survey = survey?;
     if survey.total_failure().is_none() {
         survey.report_missing(&context, "rates and disks");
@@ -56,12 +63,13 @@ async fn overview(context: Context) -> Outcome {
     let nodes = nodes::list(&survey, quorum.as_ref().ok());
     let page = Overview {
         cluster_id: survey.cluster.cluster_id.clone(),
-        health: verdict::examine(&context, &survey, quorum.as_ref()).await,
+        health: verdict::examine(&context, &survey, quorum.as_ref(), connectors, &groups_behind).await,
+        groups_behind,
         brokers: survey.cluster.nodes.len(),
         running_brokers: nodes.iter().filter(|it| it.is_broker && it.is_running()).count(),
         topics: crate::topics::count(&context, responder).await,
         partitions: status.map(|it| it.partition_count),
-        graphs: Graphs::of(&survey),
+        graphs: Graphs::of(&context, &survey, None),
         quorum: quorum.as_ref().ok().map(Quorum::of),
         nodes,
     };

@@ -53,6 +53,7 @@ impl Browse {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let (topic, mut form) = (context.name("topic").to_owned(), context.form());
+    super::mask_scope::learn(&context).await;
     let query = Query::read(&context, &mut form);
     let source = Source::of(&context, query.isolation, query.view.clone())?;
     let extent = source.extent(query.scope).await?;

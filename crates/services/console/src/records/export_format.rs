@@ -29,7 +29,10 @@ impl Format {
     pub(super) fn first_line(self) -> &'static str {
         match self {
             Format::JsonLines => "",
-            Format::Csv => "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers,transaction\r\n",
+            // Without the byte-order mark, Excel does not read the file as UTF-8.
+            Format::Csv => {
+                "\u{feff}partition,offset,timestamp,key,key_encoding,value,value_encoding,headers,transaction\r\n"
+            }
         }
     }
 
@@ -103,19 +106,35 @@ fn csv_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String
             Some((_, Ok(text))) => (text.into(), if let Some(Ok(_)) = part.outcome { "decoded" } else { "text" }),
             Some((bytes, Err(_))) => (STANDARD.encode(bytes).into(), "base64"),
         };
-        line += &format!(",{},{encoding}{}", csv_cell(&text), if is_formula(&text) { "-escaped" } else { "" });
+        let (cell, is_escaped) = csv_cell(&text);
+        line += &format!(",{cell},{encoding}{}", if is_escaped { "-escaped" } else { "" });
     }
-    line + &format!(",{},{}\r\n", csv_cell(&json_headers(record).to_string()), mark.unwrap_or_default())
+    // In JSON a semicolon has an escape, which changes no value.
+    let (headers, _) = csv_cell(&json_headers(record).to_string().replace(';', "\\u003b"));
+    line + &format!(",{headers},{}\r\n", mark.unwrap_or_default())
 }
 
-/// A quoted cell. Text that a spreadsheet would take for a formula gets an apostrophe in front.
-fn csv_cell(text: &str) -> String {
-    format!("\"{}{}\"", if is_formula(text) { "'" } else { "" }, text.replace('"', "\"\""))
+/// A quoted cell, and whether apostrophes were added to it.
+///
+/// A spreadsheet that splits at semicolons or tabs ignores the quotes, so a cell can also start behind one of these or a
+/// line break. Wherever that cell would be a formula, it gets an apostrophe in front.
+fn csv_cell(text: &str) -> (String, bool) {
+    let is_number = text.parse::<f64>().is_ok_and(f64::is_finite);
+    let (mut cell, mut is_escaped) = (String::from('"'), false);
+    for (index, piece) in text.split_inclusive([';', '\t', '\r', '\n']).enumerate() {
+        if !is_number && (is_formula(piece) || (index == 0 && piece.starts_with(['\t', '\r']))) {
+            cell.push('\'');
+            is_escaped = true;
+        }
+        cell += &piece.replace('"', "\"\"");
+    }
+    (cell + "\"", is_escaped)
 }
 
-fn is_formula(text: &str) -> bool {
-    (text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']))
-        && !text.parse::<f64>().is_ok_and(f64::is_finite)
+/// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
+fn is_formula(piece: &str) -> bool {
+    let start = piece.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'));
+    start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
 #[cfg(test)]
@@ -124,7 +143,14 @@ mod tests {
 
     #[test]
     fn csv_cells_are_never_formulas() {
-        let cells = ["=1+1", " @SUM(A1)", "-2+3", "\tx", "-2.5", "a,\"b\""].map(csv_cell);
+        let cells = ["=1+1", " @SUM(A1)", "-2+3", "\tx", "-2.5", "a,\"b\""].map(|it| csv_cell(it).0);
         assert_eq!(cells, ["\"'=1+1\"", "\"' @SUM(A1)\"", "\"'-2+3\"", "\"'\tx\"", "\"-2.5\"", "\"a,\"\"b\"\"\""]);
+    }
+
+    #[test]
+    fn no_other_separator_starts_a_formula() {
+        let cells = ["a;=1;b", "a\r\n+1", "a\t@b", "a;\"=1", "a;'=1", "a;b"].map(csv_cell);
+        let expected = ["a;'=1;b", "a\r\n'+1", "a\t'@b", "a;'\"\"=1", "a;''=1", "a;b"];
+        assert_eq!(cells, expected.map(|it| (format!("\"{it}\""), it != "a;b")));
     }
 }

@@ -21,6 +21,10 @@ const UNDECODED_MASK: &str = "[hidden] (not decoded)";
 const SETTINGS: [&str; 4] = ["topics", "fields", "principals", "exempt.principals"];
 /// The members that hold Protobuf fields which the schema does not name.
 const UNNAMED: [&str; 2] = ["@unknown", "@trailing"];
+/// The headers of Connect's dead letters that can quote the record.
+const ERROR_HEADERS: [&str; 2] = ["__connect.errors.exception.message", "__connect.errors.exception.stacktrace"];
+/// A compacted dead letter topic gets the copy of a key in this header.
+const COPIED_KEY_HEADER: &str = "vltava.dlq.key";
 /// A key or a value with more hidden fields is hidden as a whole.
 const MAX_HIDDEN_FIELDS: usize = 100_000;
 
@@ -62,14 +66,25 @@ impl MaskingRules {
         names.into_iter().map(|name| Rule::read(keys, name)).collect::<Result<_, _>>().map(MaskingRules)
     }
 
-    /// Every rule applies to an unknown principal.
+    /// The rules that apply to a principal, if there are any. Every rule applies to an unknown one.
+    pub(super) fn of_principal(&self, principal: Option<&str>) -> Option<MaskingRules> {
+        let rules: Vec<Rule> = self.0.iter().filter(|rule| rule.applies_to(principal)).cloned().collect();
+        (!rules.is_empty()).then_some(MaskingRules(rules))
+    }
+
+    /// Whether a rule hides something in one of these topics from the principal. `None` stands for any topic.
+    pub(crate) fn hides(&self, principal: Option<&str>, topics: Option<&BTreeSet<String>>) -> bool {
+        self.0.iter().any(|rule| rule.applies_to(principal) && rule.covers(topics))
+    }
+
     pub(super) fn mask(&self, topic: &str, principal: Option<&str>) -> Option<Mask> {
-        let applies = |rule: &&Rule| {
-            let is_chosen =
-                |name| (rule.principals.is_empty() || matches(&rule.principals, name)) && !matches(&rule.exempt, name);
-            matches(&rule.topics, topic) && principal.is_none_or(is_chosen)
-        };
-        self.0.iter().filter(applies).map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
+        self.of_principal(principal)?.mask_with_sources(topic, Some(&BTreeSet::new()))
+    }
+
+    /// The mask for a record of `topic` that was copied from `sources`, whatever the principal.
+    pub(super) fn mask_with_sources(&self, topic: &str, sources: Option<&BTreeSet<String>>) -> Option<Mask> {
+        let rules = self.0.iter().filter(|rule| matches(&rule.topics, topic) || rule.covers(sources));
+        rules.map(|rule| rule.mask.clone()).reduce(|mut all, mask| {
             all.paths.iter_mut().zip(mask.paths).for_each(|(all, paths)| all.extend(paths));
             all.headers.extend(mask.headers);
             all
@@ -78,6 +93,16 @@ impl MaskingRules {
 }
 
 impl Rule {
+    fn applies_to(&self, principal: Option<&str>) -> bool {
+        principal.is_none_or(|name| {
+            (self.principals.is_empty() || matches(&self.principals, name)) && !matches(&self.exempt, name)
+        })
+    }
+
+    fn covers(&self, topics: Option<&BTreeSet<String>>) -> bool {
+        topics.is_none_or(|topics| topics.iter().any(|topic| matches(&self.topics, topic)))
+    }
+
     fn read(keys: &Properties, name: &str) -> Result<Rule, ConfigError> {
         let items = |setting: &str, expected: &str, is_valid: &mut dyn FnMut(&str) -> bool| {
             let key = format!("masking.{name}.{setting}");
@@ -116,6 +141,12 @@ fn normalized(name: &str) -> impl Iterator<Item = char> {
 }
 
 impl Mask {
+    /// Hides the texts in Connect's status topic that can quote a record.
+    pub(super) fn of_connect_status() -> Mask {
+        let paths = ["trace", "details"].map(|field| vec![field.to_owned()]).into();
+        Mask { paths: [Vec::new(), paths], headers: Vec::new() }
+    }
+
     /// Returns false for an invalid field.
     fn add(&mut self, field: &str) -> bool {
         let field = field.replace("[*]", "");
@@ -155,7 +186,9 @@ impl Mask {
             *part = masked;
         }
         for header in &mut record.headers {
-            if self.headers.iter().any(|name| normalized(&String::from_utf8_lossy(&header.key)).eq(normalized(name))) {
+            let key = String::from_utf8_lossy(&header.key);
+            let has_data = ERROR_HEADERS.contains(&&*key) || (key == COPIED_KEY_HEADER && self.parts()[0]);
+            if has_data || self.headers.iter().any(|name| normalized(&key).eq(normalized(name))) {
                 (header.value, has_changed) = (Some(MASK.into()), true);
             }
         }

@@ -6,20 +6,22 @@
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |
-//! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs` |
+//! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs`, `dead_letter.rs` |
 //! | How is it decoded? | `decode.rs`; by choice with `decoders.rs`, `binary_json.rs`, `protobuf.rs` |
-//! | What is hidden? | `masking.rs` |
+//! | What is hidden? | `masking.rs`; in dead letters, `mask_scope.rs` |
 //! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs`, `edit.rs` |
 
 mod binary_json;
 mod browse;
 mod cursor;
+mod dead_letter;
 mod decode;
 mod decoders;
 mod edit;
 mod export;
 mod export_format;
 mod filter;
+mod mask_scope;
 mod masking;
 mod produce;
 mod protobuf;
@@ -38,6 +40,7 @@ mod topics;
 mod transactions;
 mod view;
 
+pub(crate) use self::dead_letter::Letters;
 pub(crate) use self::masking::MaskingRules;
 pub(crate) use self::reader::size;
 pub(crate) use self::slots::start_thread;

@@ -81,6 +81,7 @@ impl Query {
 
     /// The query of a request that has no form to show errors in, with the offsets that it covers.
     pub(super) async fn resolve(context: &Context) -> Result<(Query, Source, Extent), Error> {
+        super::mask_scope::learn(context).await;
         let mut form = context.form();
         let query = Query::read(context, &mut form);
         if let Some((field, error)) = FIELDS.iter().chain(&[""]).find_map(|field| Some((field, form.error(field)?))) {

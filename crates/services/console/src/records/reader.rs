@@ -12,8 +12,7 @@ use std::time::Duration;
 use types::{ErrorCode, Offset, TopicPartition};
 use vltava_client::{Admin, AdminError, ConsumerError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
-use super::decode::Decoding;
-use super::masking::Mask;
+use super::mask_scope::Masker;
 use crate::connect::RecordMasker;
 
 /// The bytes that one round requests. Each broker may exceed this by one batch.
@@ -79,7 +78,7 @@ pub(super) struct Reader {
     topic: Arc<str>,
     isolation: IsolationLevel,
     masker: RecordMasker,
-    mask: Option<(Mask, Decoding)>,
+    mask: Option<Masker>,
     /// Whether a secret was hidden in any record so far.
     pub(super) has_masked: bool,
     queue: VecDeque<Pending>,
@@ -96,7 +95,7 @@ impl Reader {
         topic: Arc<str>,
         isolation: IsolationLevel,
         masker: RecordMasker,
-        mask: Option<(Mask, Decoding)>,
+        mask: Option<Masker>,
     ) -> Reader {
         Reader {
             admin,
@@ -135,8 +134,8 @@ impl Reader {
             {
                 self.has_masked |= Box::pin(self.masker.mask(record)).await;
             }
-            if let (Event::Record(record), Some((mask, decoding))) = (&mut event, &mut self.mask) {
-                self.has_masked |= Box::pin(mask.apply(decoding, record)).await;
+            if let (Event::Record(record), Some(mask)) = (&mut event, &mut self.mask) {
+                self.has_masked |= Box::pin(mask.apply(record)).await;
             }
             return Some(event);
         }

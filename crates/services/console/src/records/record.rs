@@ -6,6 +6,7 @@ use axum::response::IntoResponse;
 use serde::Serialize;
 use vltava_client::{ConsumerRecord, IsolationLevel, ProducerRecord, TimestampType};
 
+use super::dead_letter::DeadLetter;
 use super::decode::Decoded;
 use super::produce;
 use super::reader::Event;
@@ -41,7 +42,7 @@ struct ShownHeader {
 }
 
 impl Page {
-    async fn new(source: &Source, record: &ConsumerRecord, form: Form) -> Page {
+    async fn new(source: &Source, record: &ConsumerRecord, has_masks: bool, form: Form) -> Page {
         let mark = Transactions::default().mark(source, record).await;
         let show = |bytes: Option<&[u8]>| Shown::new(bytes, &Decoded::default(), Detail::HEADER);
         let headers = record.headers.iter().take(MAX_SHOWN_HEADERS);
@@ -56,9 +57,21 @@ impl Page {
             headers: headers
                 .map(|it| ShownHeader { key: show(Some(&it.key)), value: show(it.value.as_deref()) })
                 .collect(),
-            is_masked: source.view.mask.is_some(),
+            is_masked: has_masks || source.view.mask.is_some(),
             list: source.view.link(""),
             form: form.or("topic", &source.topic),
+        }
+    }
+
+    /// A share group's dead letter is retried with a redrive, which restores the record's headers.
+    fn can_be_copied(&self) -> bool {
+        !self.is_masked && self.row.dead_letter.as_ref().is_none_or(|letter| letter.group.is_none())
+    }
+
+    fn null_value(&self) -> &'static str {
+        match &self.row.dead_letter {
+            Some(letter) if !letter.has_copy => "The dead letter has no copy of the value. The original record has it.",
+            _ => "The value is null: this record is a tombstone.",
         }
     }
 
@@ -73,8 +86,8 @@ impl Page {
 
 pub(super) async fn show(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
-    let (source, record, _) = read(&context).await?;
-    let page = Page::new(&source, &record, Form::default()).await;
+    let (source, record, has_masks) = read(&context).await?;
+    let page = Page::new(&source, &record, has_masks, Form::default()).await;
     context.page(&page.title(), &page)
 }
 
@@ -108,13 +121,16 @@ pub(super) async fn resend(context: Context) -> Outcome {
     if let Some(redirect) = produce::send(&context, &mut form, copy, "").await? {
         return Ok(redirect);
     }
-    let page = Page::new(&source, &record, form).await;
+    let page = Page::new(&source, &record, false, form).await;
     context.rejected(&page.title(), &page)
 }
 
 /// The record for a copy, which must not have masks in place of its data.
 pub(super) async fn read_unmasked(context: &Context) -> Result<(Source, ConsumerRecord), Error> {
     match read(context).await? {
+        (_, record, _) if DeadLetter::of(&record).is_some_and(|letter| !letter.has_copy) => Err(Error::invalid(
+            "This dead letter has no copy of its record. Redrive its group, or send the original record again.",
+        )),
         (source, record, false) => Ok((source, record)),
         _ => Err(Error::invalid("This record has hidden secrets or masked fields, so it cannot be sent again.")),
     }
@@ -126,6 +142,7 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error
     else {
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
     };
+    super::mask_scope::learn(context).await;
     let mut form = context.form();
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::read(context, &mut form))?;
     DECODER_FIELDS.iter().filter_map(|field| form.error(field)).for_each(|error| context.missing(error));

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use vltava_client::ConsumerRecord;
 
+use super::dead_letter::DeadLetter;
 use super::decode::{Decoded, Origin};
 use super::time;
 use super::transactions::Mark;
@@ -37,6 +38,10 @@ const MAX_INDENTED_BYTES: usize = 2 << 20;
 /// How much of a key or a value unfolds in a list.
 const MAX_UNFOLDED_BYTES: usize = 16 << 10;
 const BYTES_PER_DUMP_LINE: usize = 16;
+/// The headers that a list shows.
+const LISTED_HEADERS: usize = 4;
+const LISTED_HEADER: Detail = Detail { max_text_bytes: 60, max_binary_bytes: 8, is_multiline: false };
+const ESCAPE: char = '\u{1b}';
 
 /// A record in a list.
 #[derive(Clone, Debug, Serialize)]
@@ -47,6 +52,10 @@ pub(super) struct Row {
     pub(super) key: Shown,
     pub(super) value: Shown,
     pub(super) header_count: usize,
+    /// The first headers, as `name=value`.
+    #[serde(skip)]
+    pub(super) header_preview: String,
+    pub(super) dead_letter: Option<Box<DeadLetter>>,
     pub(super) transaction: Mark,
     /// The fields that the user has chosen.
     pub(super) columns: Vec<Shown>,
@@ -77,6 +86,8 @@ impl Row {
             key: Shown::new(record.key.as_deref(), key, detail),
             value: Shown::new(record.value.as_deref(), value, detail),
             header_count: record.headers.len(),
+            header_preview: header_preview(record),
+            dead_letter: DeadLetter::of(record).map(Box::new),
             transaction,
             columns: Vec::new(),
         }
@@ -92,6 +103,51 @@ impl Row {
     pub(super) fn size(&self) -> u64 {
         self.key.bytes + self.value.bytes
     }
+}
+
+fn header_preview(record: &ConsumerRecord) -> String {
+    let show = |bytes: Option<&[u8]>| {
+        let shown = Shown::new(bytes, &Decoded::default(), LISTED_HEADER);
+        if shown.is_null() {
+            "null".to_owned()
+        } else {
+            visible(&shown.text) + if shown.is_truncated { "…" } else { "" }
+        }
+    };
+    let first = record.headers.iter().take(LISTED_HEADERS);
+    let mut parts: Vec<String> =
+        first.map(|it| format!("{}={}", show(Some(&it.key)), show(it.value.as_deref()))).collect();
+    parts
+        .extend((record.headers.len() > LISTED_HEADERS).then(|| format!("+{}", record.headers.len() - LISTED_HEADERS)));
+    parts.join(", ")
+}
+
+/// Replaces what a browser would not show, so that two keys that differ also look different.
+fn visible(text: &str) -> String {
+    let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
+    let mut shown = String::new();
+    for (at, character) in text.char_indices() {
+        match character {
+            ' ' if inner.contains(&at) => shown.push(' '),
+            ' ' => shown.push('␣'),
+            '\n' => shown.push('↵'),
+            '\r' => shown.push('␍'),
+            '\t' => shown.push('⇥'),
+            ESCAPE => shown.push('␛'),
+            '\u{7f}'..='\u{a0}'
+            | '\u{ad}'
+            | '\u{200b}'
+            | '\u{200e}'
+            | '\u{200f}'
+            | '\u{2028}'..='\u{202f}'
+            | '\u{2060}'..='\u{2069}'
+            | '\u{feff}' => {
+                shown += &format!("<U+{:04X}>", u32::from(character));
+            }
+            _ => shown.push(character),
+        }
+    }
+    shown
 }
 
 /// A key, a value or the value of a header.
@@ -121,7 +177,7 @@ impl Shown {
         let (Some(raw), Some(bytes)) = (raw, decoded.or(raw)) else {
             return Shown { format: "null", ..Shown::default() };
         };
-        let mut shown = match printable(bytes) {
+        let mut shown = match readable(bytes) {
             Ok(text) => Shown::text(text, detail),
             Err(reason) => Shown { reason: Some(format!("Shown as hex: {reason}.")), ..Shown::binary(bytes, detail) },
         };
@@ -146,9 +202,14 @@ impl Shown {
     }
 
     fn unfold(&mut self, bytes: &[u8]) {
-        let Some(text) = printable(bytes).ok().filter(|_| self.is_json || self.is_truncated) else { return };
+        let unfolds = |text: &&str| self.is_json || self.is_truncated || text.trim_end().contains('\n');
+        let Some(text) = readable(bytes).ok().filter(unfolds) else { return };
         let start = &text[..text.floor_char_boundary(MAX_UNFOLDED_BYTES)];
-        let all = if self.is_json && can_indent(start) { formats::text::indent_json(start) } else { start.to_owned() };
+        let all = if self.is_json && can_indent(start) {
+            formats::text::indent_json(start)
+        } else {
+            start.replace(ESCAPE, "␛")
+        };
         let shown = &all[..all.floor_char_boundary(MAX_UNFOLDED_BYTES)];
         let is_complete = start.len() == text.len() && shown.len() == all.len();
         self.unfolded = Some(format!("{shown}{}", if is_complete { "" } else { "…\nThe record's page has more." }));
@@ -157,10 +218,14 @@ impl Shown {
     /// The text of a cell. JSON gets spaces between its members, so that lines do not break inside a number.
     pub(super) fn preview(&self) -> String {
         if !self.is_json {
-            return self.text.clone();
+            return visible(&self.text);
         }
         let indented = formats::text::indent_json(&self.text);
         indented.lines().flat_map(|line| [line.trim_start(), if line.ends_with(',') { " " } else { "" }]).collect()
+    }
+
+    pub(super) fn with_visible_escapes(&self) -> String {
+        self.text.replace(ESCAPE, "␛")
     }
 
     pub(super) fn is_decoded(&self) -> bool {
@@ -227,6 +292,14 @@ pub(super) fn printable(bytes: &[u8]) -> Result<&str, String> {
     }
 }
 
+/// The same, but a terminal's color codes count as text.
+fn readable(bytes: &[u8]) -> Result<&str, String> {
+    printable(bytes).or_else(|reason| {
+        let is_colored = |text: &&str| text.split("\u{1b}[").all(|piece| printable(piece.as_bytes()).is_ok());
+        str::from_utf8(bytes).ok().filter(is_colored).ok_or(reason)
+    })
+}
+
 /// Whether the spaces that indentation adds stay within [`MAX_INDENTED_BYTES`].
 pub(super) fn can_indent(json: &str) -> bool {
     let (mut depth, mut spaces, mut is_in_string, mut is_escaped) = (0_usize, 0, false, false);
@@ -283,6 +356,13 @@ mod tests {
         let binary = show(b"ab\xff", Detail::PAGE);
         assert_eq!(binary.text, format!("0000  {:<47}  ab.\n", "61 62 ff"));
         assert_eq!(binary.reason.unwrap(), "Shown as hex: byte 2 is not valid UTF-8.");
+    }
+
+    #[test]
+    fn a_cell_shows_invisible_characters_and_color_codes_as_text() {
+        let cells = ["  a b ", "a\r\nb", "\u{feff}a", "\u{1b}[31mred\u{1b}[0m"]
+            .map(|it| show(it.as_bytes(), Detail::CELL).preview());
+        assert_eq!(cells, ["␣␣a b␣", "a␍↵b", "<U+FEFF>a", "␛[31mred␛[0m"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use types::{ErrorCode, Offset, TopicPartition};
 use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec, PartitionDescription};
 
 use super::decode::{Decoding, Registry};
+use super::mask_scope::Masker;
 use super::reader::Reader;
 use super::view::View;
 use crate::connect::RecordMasker;
@@ -74,21 +75,22 @@ impl Failures {
 }
 
 impl Source {
-    /// The topic that the request's path names.
+    /// The topic of a view.
     pub(super) fn of(context: &Context, isolation: IsolationLevel, view: Arc<View>) -> Result<Source, Error> {
         let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
         Ok(Source {
             admin: context.admin(),
             registry,
-            view,
             masker: RecordMasker::new(context),
-            topic: context.name("topic").into(),
+            topic: view.topic.as_str().into(),
+            view,
             isolation,
         })
     }
 
     pub(super) fn reader(&self) -> Reader {
-        let mask = self.view.mask.clone().map(|mask| (mask, Decoding::new(self.registry.clone(), Default::default())));
+        let decoding = || Decoding::new(self.registry.clone(), Default::default());
+        let mask = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
         Reader::new(self.admin.clone(), self.topic.clone(), self.isolation, self.masker.clone(), mask)
     }
 

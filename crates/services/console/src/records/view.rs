@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::decoders::{Choice, DECODERS};
 use super::filter::Column;
+use super::mask_scope::Scope;
 use super::masking::Mask;
 use super::protobuf::Uploads;
 use super::row::Row;
@@ -13,36 +14,43 @@ pub(super) const DECODER_FIELDS: [&str; 2] = ["key_as", "value_as"];
 const MAX_COLUMNS: usize = 12;
 
 pub(super) struct View {
-    path: String,
+    pub(super) topic: String,
     decoders: [String; 2],
     pub(super) choices: [Choice; 2],
     pub(super) columns: Vec<(String, Column)>,
     pub(super) is_expanded: bool,
+    /// What the topic's own rules hide.
     pub(super) mask: Option<Mask>,
+    pub(super) scope: Option<Scope>,
 }
 
 impl View {
     /// Reads the form, and records its errors in it.
     pub(super) fn read(context: &Context, form: &mut Form) -> Arc<View> {
-        let topic = context.name("topic");
+        View::of(context, context.name("topic"), form)
+    }
+
+    /// The same for another topic than that of the request's path.
+    pub(super) fn of(context: &Context, topic: &str, form: &mut Form) -> Arc<View> {
         let mask = context.config().masking.mask(topic, context.principal());
         let choices = [0, 1].map(|part| match mask.as_ref().is_some_and(|mask| mask.parts()[part]) {
             true => Choice::Masked,
             false => read_choice(context, form, DECODER_FIELDS[part]),
         });
         Arc::new(View {
-            path: super::path(topic),
+            topic: topic.to_owned(),
             decoders: DECODER_FIELDS.map(|field| form.get(field).to_owned()),
             choices,
             columns: read_columns(form),
             is_expanded: form.is_checked("expand"),
             mask,
+            scope: Scope::of(context, topic),
         })
     }
 
     /// A link below the topic's list, with the same decoders.
     pub(super) fn link(&self, rest: &str) -> Link {
-        let link = Link::to(format!("{}{rest}", self.path));
+        let link = Link::to(format!("{}{rest}", super::path(&self.topic)));
         DECODER_FIELDS.iter().zip(&self.decoders).fold(link, |link, (field, name)| link.with(field, name))
     }
 

@@ -73,6 +73,14 @@ fn type_name(schema_type: SchemaType) -> &'static str {
     }
 }
 
+/// For each subject its topic, if that exists and the user may describe it.
+async fn existing_topics(context: &Context, subjects: &[String]) -> Vec<Option<String>> {
+    let names: Vec<String> = subjects.iter().filter_map(|subject| topic_of(subject)).map(str::to_owned).collect();
+    let described = context.admin().describe_topics(names).await;
+    let existing = |subject: &String| Some(described.get(topic_of(subject)?)?.as_ref().ok()?.name.clone());
+    subjects.iter().map(existing).collect()
+}
+
 /// The topic that a subject belongs to under the default naming strategy.
 fn topic_of(subject: &str) -> Option<&str> {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use formats::client::{Definition, Reference};
+use formats::schema::SchemaType;
 use formats::wire::{Guid, SchemaId};
 use serde::Serialize;
 
@@ -23,6 +24,10 @@ struct Shown {
 }
 
 impl Shown {
+    fn is_protobuf(&self) -> bool {
+        self.schema_type == super::type_name(SchemaType::Protobuf)
+    }
+
     fn new(definition: Definition) -> Shown {
         let extras = [("Metadata", &definition.metadata), ("Rules", &definition.rule_set)].into_iter();
         Shown {
@@ -38,6 +43,7 @@ impl Shown {
 #[template(path = "schemas/subject.html")]
 struct Subject {
     subject: String,
+    topic: Option<String>,
     versions: Vec<i32>,
     version: i32,
     id: i32,
@@ -67,8 +73,16 @@ pub(super) async fn show(context: Context) -> Outcome {
     let (mut versions, version) = (versions?, version?);
     versions.sort_unstable();
     let shown = Shown::new(version.definition);
-    let page =
-        Subject { subject: subject.to_owned(), versions, version: version.version, id: version.id, level, shown };
+    let topic = super::existing_topics(&context, &[subject.to_owned()]).await.pop().flatten();
+    let page = Subject {
+        subject: subject.to_owned(),
+        topic,
+        versions,
+        version: version.version,
+        id: version.id,
+        level,
+        shown,
+    };
     context.page(subject, &page)
 }
 

@@ -26,6 +26,8 @@ struct Page {
 struct Details {
     schema_type: Option<&'static str>,
     latest_version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
     level: Option<String>,
 }
 
@@ -51,6 +53,8 @@ pub(crate) async fn show(context: Context) -> Outcome {
             let lookups: Vec<_> = subjects.iter().map(|subject| details(&context, &registry, subject)).collect();
             page.details.extend(join_all(lookups).await);
         }
+        let topics = super::existing_topics(&context, &page.subjects).await;
+        page.details.iter_mut().zip(topics).for_each(|(details, topic)| details.topic = topic);
     }
     context.page("Schemas", &page)
 }
@@ -66,6 +70,7 @@ async fn details(context: &Context, registry: &Client, subject: &str) -> Details
     Details {
         schema_type: Some(super::type_name(latest.definition.schema_type)),
         latest_version: Some(latest.version),
+        topic: None,
         level: super::level(context, registry, Some(subject)).await,
     }
 }

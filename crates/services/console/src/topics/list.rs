@@ -2,9 +2,11 @@
 
 use askama::Template;
 use serde::Serialize;
+use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs};
 use wire::DescribeActivityRequest;
 
 use super::usage::{self, Usage};
+use super::writes;
 use crate::frame::{Context, Error, Listing, Outcome, fmt, url};
 
 /// The most topics that are sorted by a column other than the name. Brokers report no more in one response.
@@ -13,10 +15,20 @@ const MAX_SORTED: i32 = 10_000;
 #[derive(Serialize, Template)]
 #[template(path = "topics/list.html")]
 struct Page {
-    topics: Vec<Usage>,
+    topics: Vec<Row>,
     listing: Listing,
     shows_internal: bool,
     only_unhealthy: bool,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    usage: Usage,
+    cleanup_policy: Option<String>,
+    retention: Option<String>,
+    /// The partitions that have a leader, and still accept no writes with `acks=all`.
+    without_writes: usize,
 }
 
 pub(super) async fn show(context: Context) -> Outcome {
@@ -31,10 +43,47 @@ pub(super) async fn show(context: Context) -> Outcome {
         true => paged_by_brokers(&context, &mut listing, selection).await?,
         false => sorted_here(&context, &mut listing, selection).await?,
     };
+    let topics = rows(&context, topics).await;
     context.page("Topics", &Page { topics, listing, shows_internal, only_unhealthy })
 }
 
-fn without_internal(context: &Context) -> DescribeActivityRequest {
+/// Adds the configuration, and reads the partitions of the topics that may have a problem.
+async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
+    let admin = context.admin();
+    let resources: Vec<_> = topics.iter().map(|it| ConfigResource::topic(&it.name)).collect();
+    let doubtful = topics.iter().filter(|it| it.under_replicated > 0 || !it.unreachable.is_empty());
+    let doubtful: Vec<String> = doubtful.map(|it| it.name.clone()).collect();
+    let (mut configs, mut described) =
+        tokio::join!(admin.describe_configs(resources, DescribeConfigs::default()), admin.describe_topics(doubtful));
+    let rows = topics.into_iter().map(|usage| {
+        let config = configs.remove(&ConfigResource::topic(&usage.name)).and_then(Result::ok).unwrap_or_default();
+        let partitions = described.remove(&usage.name).into_iter().flatten().flat_map(|topic| topic.partitions);
+        let without_writes = partitions.filter(|it| {
+            let min_isr = writes::min_isr(&config, it.replicas.len());
+            it.leader.is_some() && writes::obstacle(it.leader, &it.isr, min_isr, &usage.unreachable).is_some()
+        });
+        let cleanup_policy = writes::value(&config, "cleanup.policy").map(str::to_owned);
+        Row { without_writes: without_writes.count(), cleanup_policy, retention: retention(&config), usage }
+    });
+    rows.collect()
+}
+
+/// `7 days`, `7 days or 1 GiB`, or `unlimited`. `None` unless the policy deletes old records.
+fn retention(config: &[ConfigEntry]) -> Option<String> {
+    writes::value(config, "cleanup.policy").filter(|policy| policy.contains("delete"))?;
+    let limit = |key| writes::value(config, key)?.parse::<u64>().ok();
+    let limits = [limit("retention.ms").map(fmt::duration), limit("retention.bytes").map(fmt::bytes)];
+    Some(limits.into_iter().flatten().reduce(|a, b| format!("{a} or {b}")).unwrap_or("unlimited".to_owned()))
+}
+
+/// The first of the topics that the list has by default.
+pub(crate) async fn first_names(context: &Context, broker: i32, limit: i32) -> Vec<String> {
+    let request = DescribeActivityRequest { include_topics: true, limit, ..without_internal(context) };
+    let response = super::only(context.admin().describe_activity(&[broker], &request).await);
+    response.into_iter().flat_map(|it| it.topics).map(|topic| topic.name.to_string()).collect()
+}
+
+pub(crate) fn without_internal(context: &Context) -> DescribeActivityRequest {
     let mut request = DescribeActivityRequest { exclude_internal_topics: true, ..DescribeActivityRequest::default() };
     request.unknown_tags.push(wire::activity_tags::EXCLUDED_TOPICS, context.config().service_topics.join(",").into());
     request

@@ -5,12 +5,13 @@ mod create;
 mod list;
 mod manage;
 mod partitions;
-mod usage;
+pub(crate) mod usage;
+pub(crate) mod writes;
 
 use axum::http::StatusCode;
 use vltava_client::{AdminError, Each, ErrorCode, TopicDescription};
 
-pub(crate) use self::list::count;
+pub(crate) use self::list::{count, first_names, without_internal};
 use self::usage::until_visible;
 use crate::frame::{Context, Error, Form, Route, url};
 

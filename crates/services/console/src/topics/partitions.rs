@@ -5,11 +5,14 @@ use std::time::Duration;
 use askama::Template;
 use serde::Serialize;
 use types::NodeId;
-use vltava_client::{ConfigResource, DescribeConfigs, PartitionDescription};
+use vltava_client::{ConfigEntry, ConfigResource, DescribeConfigs, PartitionDescription};
 use wire::DescribeActivityRequest;
 
 use super::usage::{self, Log, Usage};
+use super::writes;
+use crate::findings::Findings;
 use crate::frame::{Context, Listing, Outcome, fmt};
+use crate::history::{self, Panel};
 
 /// Limits how long an unreachable broker delays the page for each request about tiers.
 const TIERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,6 +25,10 @@ struct Page {
     /// `tiered` or `diskless`.
     storage: Option<&'static str>,
     usage: Option<Usage>,
+    findings: Findings,
+    /// The partitions that accept no writes with `acks=all`.
+    without_writes: usize,
+    graphs: Panel,
     partitions: Vec<Partition>,
     listing: Listing,
 }
@@ -32,6 +39,8 @@ struct Partition {
     leader: Option<NodeId>,
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
+    /// Why it accepts no writes with `acks=all`.
+    obstacle: Option<&'static str>,
     start_offset: Option<i64>,
     end_offset: Option<i64>,
     bytes: Option<i64>,
@@ -57,10 +66,10 @@ impl Partition {
 
     /// The tone and the text of the partition's state.
     fn state(&self) -> (&'static str, &'static str) {
-        match self.leader {
-            None => ("bad", "Offline"),
-            Some(_) if self.isr.len() < self.replicas.len() => ("warn", "Under-replicated"),
-            Some(_) => ("ok", "In sync"),
+        match self.obstacle {
+            Some(obstacle) => ("bad", obstacle),
+            None if self.isr.len() < self.replicas.len() => ("warn", "Under-replicated"),
+            None => ("ok", "In sync"),
         }
     }
 }
@@ -68,30 +77,57 @@ impl Partition {
 pub(super) async fn show(context: Context) -> Outcome {
     let names = Some(vec![context.name("topic").into()]);
     let selection = DescribeActivityRequest { names, include_replicas: true, ..DescribeActivityRequest::default() };
-    let (topic, usage) = tokio::join!(super::describe(&context), usage::gather(&context, selection));
-    let topic = topic?;
+    let name = context.name("topic");
+    let admin = context.admin().within(TIERS_TIMEOUT);
+    let (topic, usage, config, findings, graphs) = tokio::join!(
+        super::describe(&context),
+        usage::gather(&context, selection),
+        admin.describe_configs([ConfigResource::topic(name)], DescribeConfigs::default()),
+        Findings::of(&context, conditions::Subject { topic: Some(name.to_owned()), ..Default::default() }),
+        history::graphs(&context, traffic::Subject::Topic(name.to_owned())),
+    );
+    let (topic, config) = (topic?, super::only(config).unwrap_or_default());
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
     let log_of = |partition| usage.as_ref()?.logs.get(&partition).copied();
     let rows = topic.partitions.into_iter().map(|it| (log_of(it.partition), it));
     let mut partitions: Vec<Partition> = rows.map(|(log, it)| Partition::new(it, log)).collect();
+    let unreachable = usage.as_ref().map_or(&[][..], |it| &it.unreachable);
+    for it in &mut partitions {
+        it.obstacle = writes::obstacle(it.leader, &it.isr, writes::min_isr(&config, it.replicas.len()), unreachable);
+    }
+    let without_writes = partitions.iter().filter(|it| it.obstacle.is_some()).count();
     let mut listing = Listing::new(&context, "partition");
     match listing.sort.as_str() {
         "leader" => partitions.sort_by_key(|it| it.leader),
-        "state" => partitions.sort_by_key(|it| (it.leader.is_some(), it.isr.len() == it.replicas.len())),
+        "state" => partitions.sort_by_key(|it| (it.obstacle.is_none(), it.isr.len() == it.replicas.len())),
         "size" => partitions.sort_by_key(|it| it.bytes),
         _ => {}
     }
     let mut partitions = listing.page_of(partitions);
-    let storage = add_tiers(&context, &topic.name, &mut partitions).await;
-    let page = Page { name: topic.name, id: topic.id.to_string(), storage, usage, partitions, listing };
+    let storage = add_tiers(&context, &topic.name, &config, &mut partitions).await;
+    let page = Page {
+        name: topic.name,
+        id: topic.id.to_string(),
+        storage,
+        usage,
+        findings,
+        without_writes,
+        graphs,
+        partitions,
+        listing,
+    };
     context.page(&page.name, &page)
 }
 
 /// Returns the topic's kind. A user who may not read its configuration sees it as a local topic.
-async fn add_tiers(context: &Context, topic: &str, partitions: &mut [Partition]) -> Option<&'static str> {
+async fn add_tiers(
+    context: &Context,
+    topic: &str,
+    config: &[ConfigEntry],
+    partitions: &mut [Partition],
+) -> Option<&'static str> {
     let admin = context.admin().within(TIERS_TIMEOUT);
-    let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
-    let kind = health::tiers::kind(&super::only(configs).ok()?)?;
+    let kind = health::tiers::kind(config)?;
     let online: Vec<i32> = partitions.iter().filter(|it| it.leader.is_some()).map(|it| it.partition).collect();
     let found = health::tiers::read(&admin, topic, &online).await;
     for partition in partitions {

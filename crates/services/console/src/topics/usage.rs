@@ -15,8 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One topic, added up over the brokers.
 #[derive(Default, Serialize)]
-pub(super) struct Usage {
-    pub(super) name: String,
+pub(crate) struct Usage {
+    pub(crate) name: String,
     pub(super) is_internal: bool,
     pub(super) partitions: i32,
     pub(super) replication_factor: i32,
@@ -31,8 +31,11 @@ pub(super) struct Usage {
     /// The distance between the first and the last offsets. Compaction and transaction markers are not subtracted.
     pub(super) records: i64,
     pub(super) records_in_per_second: f64,
-    pub(super) bytes_in_per_second: f64,
-    pub(super) bytes_out_per_second: f64,
+    pub(crate) bytes_in_per_second: f64,
+    pub(crate) bytes_out_per_second: f64,
+    /// The brokers that are not fenced and do not respond.
+    #[serde(skip)]
+    pub(super) unreachable: Vec<NodeId>,
     /// The leader's log of each partition, if the request asked for replicas.
     #[serde(skip)]
     pub(super) logs: BTreeMap<i32, Log>,
@@ -82,7 +85,7 @@ impl Usage {
 
 /// The selected topics by name, and the number of topics that match without `skip` and `limit`. Fails only if no broker
 /// responds.
-pub(super) async fn gather(
+pub(crate) async fn gather(
     context: &Context,
     selection: DescribeActivityRequest,
 ) -> Result<(Vec<Usage>, usize), Error> {
@@ -90,11 +93,13 @@ pub(super) async fn gather(
     let brokers = active_brokers(&admin).await?;
     let request = DescribeActivityRequest { include_topics: true, ..selection };
     let (mut topics, mut total, mut failure) = (BTreeMap::new(), None, None);
+    let mut unreachable = Vec::new();
     for (broker, response) in admin.describe_activity(&brokers, &request).await {
         let response = match response {
             Ok(response) => response,
             Err(error) => {
                 context.missing(format!("Sizes and rates leave out broker {broker}: {error}"));
+                unreachable.extend((!crate::survey::is_rejection(&error)).then_some(broker));
                 failure = Some(error.into());
                 continue;
             }
@@ -106,6 +111,7 @@ pub(super) async fn gather(
     }
     topics.values_mut().for_each(|topic| topic.is_partial = topic.offline > 0 || failure.is_some());
     topics.values_mut().for_each(|topic| topic.is_internal |= context.config().service_topics.contains(&topic.name));
+    topics.values_mut().for_each(|topic| topic.unreachable.clone_from(&unreachable));
     let total =
         total.ok_or_else(|| failure.unwrap_or_else(|| Error::unavailable("The cluster has no active broker.")))?;
     Ok((topics.into_values().collect(), total))

@@ -139,12 +139,22 @@ async fn no_node_is_safe_to_stop_while_topics_are_hidden() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_overview_names_a_lost_quorum() {
+async fn a_lost_quorum_is_named_with_the_writes_that_it_stops() {
     let mut cluster = TestCluster::combined(3).start().await;
+    let admin = Admin::new(AdminConfig::new(cluster.bootstrap_servers())).expect("valid settings");
+    create(&admin, "orders", &[2, 3, 1], "2").await;
+    create(&admin, "local", &[1], "1").await;
     let browser = support::start(&cluster.address(1).to_string(), &[("page.timeout.ms", "1000")]).await;
     eventually("the overview loads", async || browser.get("/").await.text.contains("3 of 3")).await;
     cluster.kill(2).await;
     cluster.kill(3).await;
     let names_quorum = async || browser.get("/").await.text.contains("quorum has no reachable leader");
     eventually("the cause is named", names_quorum).await;
+    let says =
+        async |path: &str, text: &str| eventually(text, async || browser.get(path).await.text.contains(text)).await;
+    says("/", "Writes have stopped: without nodes 2, 3, the controller quorum has no leader.").await;
+    says("/", "at least 1 partition, of orders.").await;
+    says("/topics/orders", "Writes have stopped.").await;
+    let stopped = async || column(&browser.json("/topics").await["topics"], "without_writes") == [0, 1];
+    eventually("only the replicated topic is marked", stopped).await;
 }

@@ -69,7 +69,7 @@ fn requests(broker: &TestBroker) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lag_is_shown_in_records_and_in_time_with_its_trend() {
+async fn lag_is_shown_in_records_and_in_time() {
     let (broker, browser) = with_orders().await;
     assert!(browser.html("/groups").await.contains("No consumer groups"));
     let admin = admin(&broker);
@@ -82,7 +82,11 @@ async fn lag_is_shown_in_records_and_in_time_with_its_trend() {
     // The second batch is larger than the first two fetches for a timestamp.
     produce(broker.address().to_string(), vec![now_ms() - HOUR_MS], 300_000).await;
     let page = browser.json("/groups/billing").await;
-    assert_eq!((&page["lag"]["records"], &page["trend"]["direction"]), (&json!(7), &json!("growing")));
+    assert_eq!(
+        (&page["lag"]["records"], &page["trend"]["direction"]),
+        (&json!(7), &Value::Null),
+        "two samples make no trend"
+    );
     assert_eq!(page["partitions"][1]["lag_ms"], 0);
     commit(&admin, "billing", 0, 10).await;
     assert_eq!(hours(&browser.json("/groups/billing").await["lag"]["ms"]), 1);

@@ -16,10 +16,18 @@ pub const MARKUP: &str = "<img src=x onerror=alert(1)>\"'/..";
 
 /// A console for these bootstrap servers, with further keys such as `registry.url`.
 pub async fn start(servers: &str, set: &[(&str, &str)]) -> Browser {
+    start_with(config(servers, set)).await
+}
+
+pub fn config(servers: &str, set: &[(&str, &str)]) -> ConsoleConfig {
     // A slow machine must not turn a page into a partial one.
     let usual = [("listeners", "http://127.0.0.1:0"), ("bootstrap.servers", servers), ("page.timeout.ms", "20000")];
     let (config, warnings) = ConsoleConfig::from_properties(usual.iter().chain(set).copied()).expect("valid keys");
     assert_eq!(warnings, [""; 0]);
+    config
+}
+
+pub async fn start_with(config: ConsoleConfig) -> Browser {
     Browser::new(Arc::new(Console::start(config).await.expect("the console starts")))
 }
 

@@ -220,10 +220,11 @@ impl Reader<'_> {
         }
         for results in pass.results.chunk_by(|one, next| one.0.0 == next.0.0) {
             let Some(topic) = partitions.topics.get(&results[0].0.0) else { continue };
-            add(topic, &|counts| {
-                counts.bytes_out.add(results.iter().map(|it| it.1.length() as u64).sum());
-                counts.failed_fetch.add(results.iter().filter(|it| matches!(it.1, Found::Failed(..))).count() as u64);
-            });
+            let (local, bytes) = (topic.local.upgrade(), results.iter().map(|it| it.1.length() as u64).sum());
+            let counts = local.as_ref().map_or(self.context.node.broker().partitions.elsewhere(), |it| it.counts());
+            counts.bytes_out.add(bytes);
+            local.iter().for_each(|local| self.context.count_fetched(local, bytes));
+            counts.failed_fetch.add(results.iter().filter(|it| matches!(it.1, Found::Failed(..))).count() as u64);
         }
     }
 }

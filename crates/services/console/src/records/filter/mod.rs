@@ -92,6 +92,12 @@ impl Filter {
         self.conditions.push(Condition::Test(Field::Header(name.trim().to_owned()), test));
     }
 
+    /// Adds the condition that a header has this value.
+    pub(super) fn require_exact_header(&mut self, name: &str, value: &str) {
+        let test = Test::Compare(Operator::Equal, Literal::Text(value.to_owned()));
+        self.conditions.push(Condition::Test(Field::Header(name.to_owned()), test));
+    }
+
     /// Adds an expression. The error message has the position of the mistake.
     pub(super) fn require_expression(&mut self, text: &str) -> Result<(), String> {
         self.conditions.push(parse::expression(text, &mut self.reads)?);

@@ -11,6 +11,7 @@ mod groups;
 mod mirrors;
 mod page;
 mod topics;
+mod traffic_report;
 
 use replicas::memory::NAMED_BYTES;
 use security::{Operation, Resource};
@@ -55,8 +56,12 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
             response.status.unknown_tags = alerts::tags(&context).await;
         }
     }
+    let traffic = traffic_report::query(&request);
     if request.include_history {
-        response.samples = node.activity.rates.history(&node.broker().partitions, &node.metrics.requests);
+        if traffic.as_ref().is_some_and(|query| query.samples_of_day) {
+            response.samples = node.activity.rates.earlier_history();
+        }
+        response.samples.extend(node.activity.rates.history(&node.broker().partitions, &node.metrics.requests));
     }
     if request.include_clients {
         (response.client_count, response.clients) = clients(node, &selection);
@@ -75,6 +80,11 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         response.unknown_tags.push(PRINCIPAL, principal.to_string().into());
     }
     conditions::add_listing(&context, &request, &mut response.unknown_tags);
+    if let Some(query) = &traffic
+        && let Ok(json) = serde_json::to_vec(&traffic_report::report(&context, query).await)
+    {
+        response.unknown_tags.push(wire::tags::TRAFFIC_TAG, json.into());
+    }
     if request.include_denials {
         response.denials = node.activity.denials.list();
     }
@@ -105,7 +115,7 @@ pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     ];
     let rows: usize = rows.iter().filter(|(is_included, _)| *is_included).map(|(_, count)| count).sum();
     let offsets = if request.include_groups { 2 * groups.offset_bytes() } else { 0 };
-    rows * NAMED_BYTES + offsets + conditions::response_bytes(node, request)
+    rows * NAMED_BYTES + offsets + conditions::response_bytes(node, request) + traffic_report::response_bytes(request)
 }
 
 fn status(node: &Node) -> Status {

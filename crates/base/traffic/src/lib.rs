@@ -1,0 +1,20 @@
+//! Rates and lag over time.
+//!
+//! Each broker keeps a [`History`] of its own part: the partitions that it leads, the groups that it coordinates and the
+//! clients that use it. The console sends a [`Query`] to all brokers, as JSON in a tagged field of DescribeActivity, and
+//! combines their [`Report`]s. The brokers apply the caller's ACLs.
+
+mod history;
+mod query;
+
+pub use history::{Axis, DAY_MS, History, Key, Values};
+pub use query::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
+
+/// The console's client id. What it fetches does not count as consumed in DescribeActivity.
+pub const CONSOLE_CLIENT_ID: &str = "vltava-console";
+
+/// The connector of a source task's producer. Apache Kafka's workers use the same client ids.
+pub fn source_connector(client_id: &str) -> Option<&str> {
+    let (name, task) = client_id.strip_prefix("connector-producer-")?.rsplit_once('-')?;
+    task.parse::<u32>().ok().map(|_| name)
+}

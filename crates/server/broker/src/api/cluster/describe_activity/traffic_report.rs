@@ -1,0 +1,177 @@
+//! Graphs, the lag of groups and the rates of clients. The query and the report travel as JSON in a tagged field.
+//!
+//! Authorization: each series and each row needs Describe on its topic. A group's also need Describe on the group, a
+//! connector's on the group `connect-NAME` as in Connect, and a client's on the cluster.
+
+use std::collections::BTreeSet;
+
+use metadata::ClusterImage;
+use security::{Operation, Resource};
+use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
+use types::{Str, Uuid};
+use wire::DescribeActivityRequest;
+use wire::tags::TRAFFIC_TAG;
+
+use crate::request::Context;
+
+const MAX_QUERY_BYTES: usize = 2 << 20;
+/// The points of all graphs in one report.
+const MAX_POINTS: usize = 4_000;
+/// The points of all series that are added up for them.
+const MAX_SUMMED_POINTS: usize = 4_000_000;
+const MAX_ROWS: usize = 2_000;
+/// The names in the rows of one list. A group id can have 32 KiB.
+const MAX_NAME_BYTES: usize = 512 << 10;
+
+/// About the memory of the largest report.
+pub(super) fn response_bytes(request: &DescribeActivityRequest) -> usize {
+    wire::activity_tags::text(&request.unknown_tags, TRAFFIC_TAG).map_or(0, |_| 4 * MAX_NAME_BYTES)
+}
+
+pub(super) fn query(request: &DescribeActivityRequest) -> Option<Query> {
+    let json = wire::activity_tags::text(&request.unknown_tags, TRAFFIC_TAG)?;
+    serde_json::from_str(Some(json).filter(|json| json.len() <= MAX_QUERY_BYTES)?).ok()
+}
+
+pub(super) async fn report(context: &Context, query: &Query) -> Report {
+    if query.lags.is_some() || query.graphs.iter().any(|it| matches!(it.subject, Subject::Group(_))) {
+        context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
+    }
+    let image = context.node.cluster.image();
+    let mut builder = Builder { context, image: &image, summed_points: 0, is_truncated: false };
+    let mut points: usize = 0;
+    let graphs = query.graphs.iter().take_while(|graph| {
+        points = points.saturating_add(graph.axis.points.max(1));
+        points <= MAX_POINTS
+    });
+    let lines: Vec<_> = graphs.map(|graph| builder.line(graph)).collect();
+    let lags = query.lags.as_ref().map(|it| builder.lags(it)).unwrap_or_default();
+    let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
+    let clients = clients.map(|it| builder.clients(it)).unwrap_or_default();
+    Report { is_truncated: builder.is_truncated || lines.len() < query.graphs.len(), lines, lags, clients }
+}
+
+struct Builder<'a> {
+    context: &'a Context,
+    image: &'a ClusterImage,
+    summed_points: usize,
+    is_truncated: bool,
+}
+
+impl<'a> Builder<'a> {
+    fn may_describe(&self, resource: Resource<'_>) -> bool {
+        self.context.would_allow(Operation::Describe, resource)
+    }
+
+    fn topic_name(&self, id: Uuid) -> Option<&'a Str> {
+        self.image.topic_by_id(id).map(|topic| &topic.name)
+    }
+
+    fn line(&mut self, graph: &GraphQuery) -> Vec<Option<Values>> {
+        let (activity, axis) = (&self.context.node.activity, graph.axis);
+        let (history, name, topic) = match &graph.subject {
+            Subject::Topic(name) => (&activity.topic_history, "", Some(name)),
+            Subject::Connector(name) if self.may_describe(Resource::group(&format!("connect-{name}"))) => {
+                (&activity.connector_history, name.as_str(), graph.topic.as_ref())
+            }
+            Subject::Group(id) if self.may_describe(Resource::group(id)) => {
+                (&activity.lags.history, id.as_str(), graph.topic.as_ref())
+            }
+            Subject::Group(_) | Subject::Connector(_) => return Vec::new(),
+        };
+        let (history, name) = (history.lock(), Str::from(name));
+        let mut topics = match topic {
+            Some(topic) => Vec::from_iter(self.image.topic(topic).map(|it| it.id)),
+            None => history.topics_of(&name),
+        };
+        self.summed_points += topics.len() * axis.points.max(1);
+        if self.summed_points > MAX_SUMMED_POINTS {
+            self.is_truncated = true;
+            return Vec::new();
+        }
+        topics.retain(|id| self.topic_name(*id).is_some_and(|name| self.may_describe(Resource::topic(name))));
+        self.is_truncated |= history.is_full();
+        if topics.is_empty() {
+            return Vec::new();
+        }
+        // A rate is zero from the broker's start until its first records.
+        let is_rate = !matches!(graph.subject, Subject::Group(_)) && !history.is_full();
+        let zero = |index| (is_rate && axis.time_ms(index + 1) > activity.started_ms).then_some([0.0; 3]);
+        let mut line: Vec<Option<Values>> = (0..axis.points).map(zero).collect();
+        for id in topics {
+            history.add_to(&mut line, &(name.clone(), id), axis, self.context.node.clock.now_ms());
+        }
+        line
+    }
+
+    fn lags(&mut self, selection: &Selection) -> Vec<GroupLag> {
+        let (sample, filter) = (self.context.node.activity.lags.last(), Filter::new(selection));
+        self.is_truncated |= sample.is_truncated;
+        let rows = sample.rows.iter().filter_map(|row| {
+            let (group, topic) = (&row.key.0, self.topic_name(row.key.1)?);
+            let is_listed = filter.matches(group, topic)
+                && self.may_describe(Resource::group(group))
+                && self.may_describe(Resource::topic(topic));
+            is_listed.then(|| GroupLag {
+                group: group.to_string(),
+                is_share: row.progress.is_share,
+                members: row.progress.members,
+                topic: topic.to_string(),
+                offsets: row.progress.lag,
+                rate: row.rate,
+                waited_ms: row.waited_ms,
+            })
+        });
+        limited(rows, selection, |row| row.group.len() + row.topic.len())
+    }
+
+    fn clients(&mut self, selection: &Selection) -> Vec<ClientRate> {
+        let (mut pairs, filter) = (Vec::new(), Filter::new(selection));
+        let is_full = self.context.node.activity.client_rates.for_each(|client, topic, pair| {
+            if let Some(topic) = self.topic_name(topic).filter(|topic| filter.matches(&client.client_id, topic)) {
+                pairs.push((client.clone(), topic, *pair));
+            }
+        });
+        self.is_truncated |= is_full;
+        pairs.sort_by(|(.., a), (.., b)| (b.rates[0] + b.rates[1]).total_cmp(&(a.rates[0] + a.rates[1])));
+        let visible = pairs.into_iter().filter(|(_, topic, _)| self.may_describe(Resource::topic(topic)));
+        let rows = visible.map(|(client, topic, pair)| ClientRate {
+            client_id: client.client_id.to_string(),
+            principal: client.principal.to_string(),
+            host: client.host.to_string(),
+            topic: topic.to_string(),
+            rates: pair.rates,
+            produced_at_ms: pair.produced_at_ms,
+        });
+        limited(rows, selection, |row| row.client_id.len() + row.principal.len() + row.topic.len())
+    }
+}
+
+fn limited<T>(rows: impl Iterator<Item = T>, selection: &Selection, name_bytes: fn(&T) -> usize) -> Vec<T> {
+    let mut bytes = 0;
+    let rows = rows.take(selection.limit.min(MAX_ROWS)).take_while(|row| {
+        bytes += name_bytes(row);
+        bytes <= MAX_NAME_BYTES
+    });
+    rows.collect()
+}
+
+struct Filter<'a> {
+    topics: Option<BTreeSet<&'a str>>,
+    names: Option<BTreeSet<&'a str>>,
+    /// In lower case.
+    search: String,
+}
+
+impl<'a> Filter<'a> {
+    fn new(selection: &'a Selection) -> Filter<'a> {
+        let set = |names: &'a Option<Vec<String>>| names.as_ref().map(|it| it.iter().map(String::as_str).collect());
+        Filter { topics: set(&selection.topics), names: set(&selection.names), search: selection.search.to_lowercase() }
+    }
+
+    fn matches(&self, name: &str, topic: &str) -> bool {
+        self.topics.as_ref().is_none_or(|topics| topics.contains(topic))
+            && self.names.as_ref().is_none_or(|names| names.contains(name))
+            && (self.search.is_empty() || [name, topic].iter().any(|it| it.to_lowercase().contains(&self.search)))
+    }
+}

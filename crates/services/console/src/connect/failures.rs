@@ -1,0 +1,39 @@
+//! Failed connectors, for the overview. Vltava's workers also raise conditions, but Apache Kafka's have only their status.
+
+use conditions::table::services::CONNECTOR_FAILED;
+use conditions::{Active, Listing};
+use health::finding::Finding;
+
+use crate::frame::Context;
+
+pub(crate) struct Failure {
+    link: String,
+    condition: Active,
+}
+
+pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
+    let connectors = super::all_connectors(context, |error| context.missing(format!("The connectors: {error}"))).await;
+    let failures = connectors.iter().filter(|it| it.has_failed()).map(|connector| {
+        let cause = connector.first_error().unwrap_or("the worker reports no error".to_owned());
+        let condition = CONNECTOR_FAILED.because(cause).connector(&connector.name).with("url", &connector.worker_url);
+        Failure { link: connector.link(), condition: condition.describe("Connect", None, 0) }
+    });
+    failures.collect()
+}
+
+impl Failure {
+    /// The findings for the connectors that have not raised an error themselves.
+    pub(crate) fn not_among(failures: &[Failure], raised: &[Finding]) -> Vec<Finding> {
+        let raised = raised.iter().flat_map(|it| &it.conditions).filter(|it| it.severity == CONNECTOR_FAILED.severity);
+        let is_new = |new: &&Active| !raised.clone().any(|it| it.subject.connector == new.subject.connector);
+        let conditions = failures.iter().map(|it| &it.condition).filter(is_new).cloned().collect();
+        health::conditions::findings(Listing { conditions, ..Listing::default() })
+    }
+
+    /// Points the link to a failed connector at its own Connect cluster.
+    pub(crate) fn relink(failures: &[Failure], (_, link): &mut (String, String)) {
+        if let Some(failure) = failures.iter().find(|it| it.link.ends_with(&format!("/{link}"))) {
+            link.clone_from(&failure.link);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The flow of records: from producers, source connectors and mirrors through topics to groups, sinks and other clusters.
+//!
+//! The brokers rank their clients and groups, so the cost does not depend on the number of topics.
+
+mod drawing;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use askama::Template;
+use serde::Serialize;
+use traffic::{ClientRate, GroupLag, Query, Selection};
+use wire::DescribeActivityRequest;
+
+use self::drawing::Drawing;
+use crate::connect::{self, Connector};
+use crate::frame::{Context, Link, Listing, Outcome, Route, fmt, url};
+use crate::groups::lag::{self, Lag, Listed};
+use crate::history::Reports;
+use crate::topics::usage;
+
+const MAX_TOPICS: usize = 20;
+/// The writers of one topic, and its readers.
+const MAX_PEERS: usize = 8;
+/// The rows from each broker that choose the topics, and those that fill them in.
+const RANKED_ROWS: usize = 200;
+const DETAIL_ROWS: usize = 1_000;
+/// How the client id of another cluster's mirror starts.
+const MIRROR_CLIENT: &str = "vltava-mirror-";
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::get("/flow", show)]
+}
+
+#[derive(Serialize, Template)]
+#[template(path = "flow.html")]
+struct Page {
+    topics: Vec<Topic>,
+    /// Whether the limit may have left topics out.
+    is_full: bool,
+    #[serde(skip)]
+    drawing: Drawing,
+    #[serde(skip)]
+    listing: Listing,
+}
+
+#[derive(Default, Serialize)]
+struct Topic {
+    name: String,
+    bytes_in_per_second: f64,
+    bytes_out_per_second: f64,
+    writers: Vec<Peer>,
+    readers: Vec<Peer>,
+}
+
+/// What writes to a topic or reads it.
+#[derive(Clone, Default, Serialize)]
+struct Peer {
+    kind: &'static str,
+    name: String,
+    #[serde(skip)]
+    link: String,
+    #[serde(skip)]
+    tone: &'static str,
+    /// The state of a connector or a mirror, unless it runs.
+    state: Option<String>,
+    bytes_per_second: Option<f64>,
+    records_per_second: Option<f64>,
+    lag: Option<Lag>,
+}
+
+impl Peer {
+    fn note(&self) -> String {
+        let records = self.records_per_second.map(|rate| format!("{} records/s", fmt::compact(rate)));
+        let rate = self.bytes_per_second.map(fmt::byte_rate).or(records);
+        let lag = self.lag.map(|lag| match lag.ms {
+            Some(1..) => format!("lag {} ({})", lag.records_text(), lag.time_text()),
+            _ => format!("lag {}", lag.records_text()),
+        });
+        Vec::from_iter([self.state.clone(), lag, rate].into_iter().flatten()).join(" · ")
+    }
+
+    fn of_connector(connector: &Connector) -> Peer {
+        let state = Some(connector.label()).filter(|state| state != "running");
+        let (name, link, tone) = (connector.name.clone(), connector.link(), connector.tone());
+        Peer { kind: "Connector", name, link, tone: if state.is_some() { tone } else { "" }, state, ..Peer::default() }
+    }
+}
+
+async fn show(context: Context) -> Outcome {
+    let listing = Listing::new(&context, "");
+    let ranking = query(Selection { search: listing.search.clone(), limit: RANKED_ROWS, ..Selection::default() });
+    let admin = context.admin();
+    let (ranked, connectors, mirrors) = tokio::join!(
+        Reports::read(&context, &ranking),
+        connect::all_connectors(&context, |error| context.missing(format!("The connectors: {error}"))),
+        health::mirrors::describe(&admin),
+    );
+    // A user without the permission for mirrors sees the rest.
+    let mirrors = mirrors.unwrap_or_default();
+    let of_connectors = connectors.iter().flat_map(|it| it.configured.names.iter().map(|topic| (&*it.name, &**topic)));
+    let of_mirrors =
+        mirrors.iter().flat_map(|it| it.topics.iter().map(|topic| (it.name.as_str(), topic.name.as_str())));
+    let named = of_connectors.chain(of_mirrors).filter(|(name, topic)| listing.matches(name) || listing.matches(topic));
+    let named: Vec<&str> = named.map(|(_, topic)| topic).collect();
+    let mut topics = choose_topics(&context, &listing.search, &ranked, named).await?;
+
+    let names = Some(topics.keys().cloned().collect());
+    let reports =
+        Reports::read(&context, &query(Selection { topics: names, limit: DETAIL_ROWS, ..Selection::default() })).await;
+    reports.report_missing(&context, "clients and groups");
+    add_clients(&mut topics, reports.iter().flat_map(|it| &it.clients), &connectors);
+    add_groups(&context, &mut topics, reports.lags(), &connectors).await;
+    for connector in &connectors {
+        for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
+            let (peers, peer) = (
+                if connector.is_sink() { &mut topic.readers } else { &mut topic.writers },
+                Peer::of_connector(connector),
+            );
+            if !peers.iter().any(|it| it.link == peer.link) {
+                peers.insert(0, peer);
+            }
+        }
+    }
+    mirrors.iter().for_each(|mirror| add_mirror(&mut topics, mirror));
+
+    let mut topics: Vec<Topic> = topics.into_values().collect();
+    for peers in topics.iter_mut().flat_map(|topic| [&mut topic.writers, &mut topic.readers]) {
+        if peers.len() > MAX_PEERS {
+            context.missing(format!(
+                "A topic shows {MAX_PEERS} of its writers and of its readers. Its own pages have all."
+            ));
+            peers.truncate(MAX_PEERS);
+        }
+    }
+    topics.sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
+    let (drawing, is_full) = (Drawing::of(&topics), topics.len() == MAX_TOPICS);
+    context.page("Flow", &Page { topics, is_full, drawing, listing })
+}
+
+fn query(selection: Selection) -> Query {
+    Query { lags: Some(selection.clone()), clients: Some(selection), ..Query::default() }
+}
+
+/// Takes turns among the busiest topics, those with the largest lag and those in `named`, and fills up with others.
+async fn choose_topics(
+    context: &Context,
+    search: &str,
+    ranked: &Reports,
+    named: Vec<&str>,
+) -> Result<BTreeMap<String, Topic>, crate::frame::Error> {
+    let mut clients: Vec<&ClientRate> =
+        ranked.iter().flat_map(|it| &it.clients).filter(|it| it.produced_at_ms.is_some()).collect();
+    clients.sort_by(|a, b| b.rates[0].total_cmp(&a.rates[0]));
+    let lists =
+        [clients.iter().map(|it| &*it.topic).collect(), ranked.lags().iter().map(|it| &*it.topic).collect(), named];
+    let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
+    let in_turns = (0..longest).flat_map(|index| lists.iter().filter_map(move |list| list.get(index).copied()));
+    let mut seen = BTreeSet::new();
+    let wanted = in_turns.filter(|topic| !context.config().is_internal(topic) && seen.insert(*topic)).take(MAX_TOPICS);
+    let names = Some(wanted.map(Into::into).collect());
+    let (mut found, _) = usage::gather(context, DescribeActivityRequest { names, ..Default::default() }).await?;
+    if found.len() < MAX_TOPICS {
+        let others = DescribeActivityRequest {
+            filter: search.into(),
+            limit: MAX_TOPICS as i32,
+            ..crate::topics::without_internal(context)
+        };
+        found.extend(usage::gather(context, others).await?.0);
+    }
+    let mut topics = BTreeMap::new();
+    for usage in found {
+        if topics.len() < MAX_TOPICS {
+            let (bytes_in_per_second, bytes_out_per_second) = (usage.bytes_in_per_second, usage.bytes_out_per_second);
+            let topic =
+                Topic { name: usage.name.clone(), bytes_in_per_second, bytes_out_per_second, ..Topic::default() };
+            topics.insert(usage.name, topic);
+        }
+    }
+    Ok(topics)
+}
+
+/// Adds the producers, and the mirrors of other clusters. Consumers appear as their groups.
+fn add_clients<'a>(
+    topics: &mut BTreeMap<String, Topic>,
+    clients: impl Iterator<Item = &'a ClientRate>,
+    connectors: &[Connector],
+) {
+    for client in clients {
+        let Some(topic) = topics.get_mut(&client.topic) else { continue };
+        let link = Link::to("clients").with("q", &client.client_id).to_string();
+        let name = if client.client_id.is_empty() { &client.principal } else { &client.client_id };
+        let mut peer = Peer { kind: "Producer", name: name.clone(), link, ..Peer::default() };
+        let (peers, rate) = if let Some(name) = client.client_id.strip_prefix(MIRROR_CLIENT) {
+            peer = Peer { kind: "Remote mirror", name: name.to_owned(), ..peer };
+            (&mut topic.readers, client.rates[1])
+        } else if client.produced_at_ms.is_some() {
+            let connector = traffic::source_connector(&client.client_id);
+            peer = connectors.iter().find(|it| Some(&*it.name) == connector).map_or(peer, Peer::of_connector);
+            (&mut topic.writers, client.rates[0])
+        } else {
+            continue;
+        };
+        match peers.iter_mut().find(|it| (it.kind, &it.name) == (peer.kind, &peer.name)) {
+            Some(known) => *known.bytes_per_second.get_or_insert(0.0) += f64::from(rate),
+            None => peers.push(Peer { bytes_per_second: Some(rate.into()), ..peer }),
+        }
+    }
+}
+
+async fn add_groups(
+    context: &Context,
+    topics: &mut BTreeMap<String, Topic>,
+    mut rows: Vec<&GroupLag>,
+    connectors: &[Connector],
+) {
+    let mut readers: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    rows.retain(|row| {
+        // One more than is shown, for the notice. Two brokers report a group while its coordinator moves.
+        let groups = readers.entry(&row.topic).or_default();
+        groups.len() <= MAX_PEERS && groups.insert(&row.group)
+    });
+    let listed: BTreeMap<&str, Listed<'_>> = rows.iter().map(|row| (&*row.group, Listed::from(*row))).collect();
+    let (ids, listed): (Vec<&str>, Vec<Listed<'_>>) = listed.into_iter().unzip();
+    let mut positions = lag::of_listed(context, &listed).await;
+    lag::add_time(context, &mut positions).await;
+    for row in rows {
+        let (Some(topic), Ok(index)) = (topics.get_mut(&row.topic), ids.binary_search(&&*row.group)) else { continue };
+        let in_topic = positions[index].iter().filter(|(partition, _)| *partition.topic == *row.topic);
+        let lag = Lag::of(&in_topic.map(|(partition, position)| (partition.clone(), *position)).collect());
+        let peer = connectors.iter().find(|it| it.is_sink() && it.group == row.group).map(Peer::of_connector);
+        let peer = peer.unwrap_or_else(|| Peer {
+            kind: if row.is_share { "Share group" } else { "Group" },
+            name: crate::groups::label(&row.group).to_owned(),
+            link: crate::groups::link(&row.group),
+            ..Peer::default()
+        });
+        let tone = if peer.tone.is_empty() && lag.is_behind() { "warn" } else { peer.tone };
+        topic.readers.push(Peer { tone, records_per_second: Some(row.rate.into()), lag: Some(lag), ..peer });
+    }
+}
+
+fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mirror) {
+    for mirrored in &mirror.topics {
+        let Some(topic) = topics.get_mut(mirrored.name.as_str()) else { continue };
+        let state = Some(mirrored.state.to_string()).filter(|state| state != "mirroring");
+        let mut lag = Lag::default();
+        lag.records = Some(mirrored.lag_records).filter(|it| *it >= 0);
+        lag.ms = Some(mirrored.lag_ms).filter(|it| *it >= 0);
+        topic.writers.insert(
+            0,
+            Peer {
+                kind: "Mirror",
+                name: mirror.name.to_string(),
+                link: "mirrors".to_owned(),
+                tone: state.as_deref().map_or("", crate::mirrors::tone),
+                bytes_per_second: state.is_none().then_some(topic.bytes_in_per_second),
+                state,
+                records_per_second: None,
+                lag: lag.records.map(|_| lag),
+            },
+        );
+    }
+}

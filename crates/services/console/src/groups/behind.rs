@@ -1,0 +1,88 @@
+//! The groups that are behind, for the overview. The coordinators name the candidates, so the cost does not depend on the
+//! number of groups. The console then measures those as it does on their own pages.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use traffic::{GroupLag, Query};
+
+use super::lag::{self, Lag, Listed};
+use crate::frame::Context;
+use crate::history::{self, Reports};
+
+const MAX_CANDIDATES: usize = 20;
+/// A group has a row for each of its topics.
+const MAX_ROWS: usize = 200;
+
+#[derive(Serialize)]
+pub(crate) struct Behind {
+    id: String,
+    pub(crate) members: usize,
+    pub(crate) topics: String,
+    pub(crate) lag: Lag,
+}
+
+impl Behind {
+    pub(crate) fn link(&self) -> String {
+        super::link(&self.id)
+    }
+
+    pub(crate) fn label(&self) -> &str {
+        super::label(&self.id)
+    }
+
+    pub(crate) fn sentence(&self) -> String {
+        let members = if self.members == 0 { ", and has no members" } else { "" };
+        format!("Group {} is {} behind{members}.", self.label(), self.lag.time_text())
+    }
+}
+
+/// Those with the longest lag in time come first.
+pub(crate) async fn find(context: &Context) -> Vec<Behind> {
+    let reports = Reports::read(context, &Query { lags: Some(history::first(MAX_ROWS)), ..Query::default() }).await;
+    let (mut candidates, mut seen) = (reports.lags(), BTreeSet::new());
+    // A redrive keeps its progress as the offsets of a group, which no consumer follows.
+    let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));
+    candidates.retain(|it| it.offsets > 0 && !is_redrive(&it.group) && seen.insert(&it.group));
+    candidates.truncate(MAX_CANDIDATES);
+    if candidates.is_empty() {
+        return Vec::new();
+    }
+    let listed: Vec<Listed<'_>> = candidates.iter().copied().map(Listed::from).collect();
+    let measure = async {
+        let mut positions = lag::of_listed(context, &listed).await;
+        lag::add_time(context, &mut positions).await;
+        positions
+    };
+    let Ok(positions) = tokio::time::timeout(context.config().timeout, measure).await else {
+        context.missing("The lag of groups: their coordinators or their partitions' leaders do not respond.");
+        return Vec::new();
+    };
+    let mut behind = Vec::new();
+    for (candidate, positions) in candidates.iter().zip(positions) {
+        let mut lag = Lag::of(&positions);
+        // Without Read on the topic there are no timestamps.
+        lag.ms = lag.ms.or(Some(candidate.waited_ms).filter(|_| lag.records > Some(0)));
+        let unread = positions.iter().filter(|(_, position)| position.lag != Some(0));
+        let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
+        let topics = health::finding::some_of(&topics);
+        behind.extend(lag.is_behind().then(|| Behind {
+            id: candidate.group.clone(),
+            members: candidate.members,
+            topics,
+            lag,
+        }));
+    }
+    if behind.len() == MAX_CANDIDATES {
+        context.missing(format!("The overview examines {MAX_CANDIDATES} groups. More may be behind."));
+    }
+    behind.sort_by_key(|it| Reverse(it.lag.ms));
+    behind
+}
+
+impl<'a> From<&'a GroupLag> for Listed<'a> {
+    fn from(row: &'a GroupLag) -> Listed<'a> {
+        Listed { id: &row.group, is_share: row.is_share, has_members: row.members > 0 }
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads the brokers' history of rates and lag, and draws it. The brokers record it whether or not a page is open, and
+//! apply the user's ACLs to it.
+
+use askama::Template;
+use serde::Serialize;
+use traffic::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
+use vltava_client::{AdminError, DescribeActivityRequest, Each};
+use wire::tags::TRAFFIC_TAG;
+
+use crate::frame::chart::Chart;
+use crate::frame::{Context, Link, fmt};
+
+pub(crate) const HOUR_MS: i64 = 3_600_000;
+/// The steps of a graph of up to an hour, and of a longer one.
+const SHORT_STEP_MS: i64 = 20_000;
+pub(crate) const LONG_STEP_MS: i64 = 300_000;
+/// An axis starts with the first value, but has at least this many points.
+const MIN_POINTS: usize = 15;
+
+pub(crate) type Line = Vec<Option<Values>>;
+
+/// Graphs with the choice of their time range. A template shows them with `{{ graphs|safe }}`.
+#[derive(Serialize, Template)]
+#[template(path = "graphs.html")]
+pub(crate) struct Panel {
+    charts: Vec<Chart>,
+    #[serde(skip)]
+    link: Link,
+    #[serde(skip)]
+    is_hour: bool,
+}
+
+impl Panel {
+    pub(crate) fn new(context: &Context, charts: Vec<Chart>) -> Panel {
+        Panel { charts, link: context.link(), is_hour: span_ms(context) == HOUR_MS }
+    }
+}
+
+/// The time range that the user has chosen.
+pub(crate) fn span_ms(context: &Context) -> i64 {
+    if context.query("range") == "1h" { HOUR_MS } else { DAY_MS }
+}
+
+/// Adds a query to a request.
+pub(crate) fn request(mut request: DescribeActivityRequest, query: &Query) -> DescribeActivityRequest {
+    request.unknown_tags.push(TRAFFIC_TAG, serde_json::to_vec(query).unwrap_or_default().into());
+    request
+}
+
+/// The reports of the active brokers.
+#[derive(Default)]
+pub(crate) struct Reports(Each<i32, Report>);
+
+impl Reports {
+    pub(crate) async fn read(context: &Context, query: &Query) -> Reports {
+        let admin = context.admin();
+        let Ok(cluster) = admin.describe_cluster(false).await else { return Reports::default() };
+        let brokers: Vec<i32> = cluster.nodes.iter().map(|it| it.node.id).collect();
+        let responses = admin.describe_activity(&brokers, &request(Default::default(), query)).await;
+        let reports = responses.into_iter().map(|(id, response)| {
+            let report = response.and_then(|response| {
+                let json = wire::activity_tags::text(&response.unknown_tags, TRAFFIC_TAG).unwrap_or_default();
+                serde_json::from_str(json).map_err(|_| AdminError::Invalid("its version records none".to_owned()))
+            });
+            (id, report)
+        });
+        Reports(reports.collect())
+    }
+
+    /// Adds a notice for each broker whose part is missing. `what` is a plural, such as "graphs".
+    pub(crate) fn report_missing(&self, context: &Context, what: &str) {
+        for (id, report) in &self.0 {
+            match report {
+                Ok(report) if report.is_truncated => {
+                    context.missing(format!("Some {what} of broker {id}: it has more than its limits allow."));
+                }
+                Ok(_) => {}
+                Err(error) => context.missing(format!("The {what} of broker {id}: {error}")),
+            }
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Report> {
+        self.0.values().flatten()
+    }
+
+    /// The lags of all brokers, those that need attention most first.
+    pub(crate) fn lags(&self) -> Vec<&GroupLag> {
+        let mut lags: Vec<&GroupLag> = self.iter().flat_map(|report| &report.lags).collect();
+        lags.sort_by_key(|it| std::cmp::Reverse(GroupLag::rank(it.waited_ms, it.offsets)));
+        lags
+    }
+
+    /// The line of the query's graph with this index. Each broker has a part of a rate, but all of a group's lag.
+    pub(crate) fn line(&self, query: &Query, index: usize) -> Line {
+        let GraphQuery { subject, axis, .. } = &query.graphs[index];
+        let combine = |a: f32, b: f32| if let Subject::Group(_) = subject { a.max(b) } else { a + b };
+        let point = |at: usize| {
+            let parts = self.iter().filter_map(|report| *report.lines.get(index)?.get(at)?);
+            let values = parts.reduce(|a, b| std::array::from_fn(|it| combine(a[it], b[it])))?;
+            // A lag that lacks an offset would look like a recovery.
+            Some(values).filter(|_| !matches!(subject, Subject::Group(_)) || values[2] == 0.0)
+        };
+        (0..axis.points).map(point).collect()
+    }
+}
+
+/// Selects the rows of all topics and names.
+pub(crate) fn first(limit: usize) -> Selection {
+    Selection { limit, ..Selection::default() }
+}
+
+/// The graphs of a topic, a group or a source connector.
+pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
+    let axes = [(HOUR_MS, SHORT_STEP_MS), (DAY_MS, LONG_STEP_MS)];
+    let graphs = axes.into_iter().filter(|(span, _)| *span <= span_ms(context)).map(|(span, step_ms)| GraphQuery {
+        subject: subject.clone(),
+        topic: None,
+        axis: Axis::until(context.now_ms(), step_ms, (span / step_ms) as usize),
+    });
+    let query = Query { graphs: graphs.collect(), ..Query::default() };
+    let reports = Reports::read(context, &query).await;
+    reports.report_missing(context, "graphs");
+    let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));
+    let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new()) };
+    let chart = |title, unit| Chart::new(title, axis.start_ms, axis.step_ms, unit);
+    let values = |index: usize| line.iter().map(|values| values.map(|it| f64::from(it[index]))).collect();
+    let charts = match subject {
+        Subject::Topic(_) => [
+            chart("Throughput", fmt::byte_rate).series("In", values(0)).series("Out", values(1)),
+            chart("Records", fmt::rate).series("In", values(2)),
+        ],
+        Subject::Group(_) => [
+            chart("Lag behind the committed offsets", fmt::compact).series("Offsets", values(0)),
+            chart("Progress", fmt::rate).series("Offsets", values(1)),
+        ],
+        Subject::Connector(_) => [
+            chart("Throughput", fmt::byte_rate).series("Written", values(0)),
+            chart("Records", fmt::rate).series("Written", values(2)),
+        ],
+    };
+    Panel::new(context, charts.into())
+}
+
+/// Takes lines with longer and longer axes. Returns the first one that has all values, without its empty start.
+fn fit(lines: Vec<(Axis, Line)>) -> Option<(Axis, Line)> {
+    let first_value = |line: &Line| line.iter().position(Option::is_some);
+    let oldest_ms = lines.iter().filter_map(|(axis, line)| Some(axis.time_ms(first_value(line)? + 1))).min()?;
+    let (axis, mut line) = lines.into_iter().find(|(axis, _)| axis.start_ms < oldest_ms)?;
+    let skipped = first_value(&line)?.min(line.len().saturating_sub(MIN_POINTS));
+    line.drain(..skipped);
+    Some((Axis { start_ms: axis.time_ms(skipped), points: line.len(), ..axis }, line))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_axis_covers_what_is_known_with_the_shortest_step() {
+        let fitted = |age_ms: i64| {
+            let lines = [(SHORT_STEP_MS, 180), (LONG_STEP_MS, 288)].map(|(step_ms, points)| {
+                let axis = Axis::until(2 * DAY_MS, step_ms, points);
+                (axis, (0..points).map(|it| (axis.time_ms(it) >= 2 * DAY_MS - age_ms).then_some([1.0; 3])).collect())
+            });
+            fit(lines.into()).map(|(axis, _)| (axis.step_ms, axis.points))
+        };
+        assert_eq!([fitted(-1), fitted(0)], [None, Some((SHORT_STEP_MS, MIN_POINTS))]);
+        assert_eq!([fitted(HOUR_MS / 2), fitted(DAY_MS)], [Some((SHORT_STEP_MS, 91)), Some((LONG_STEP_MS, 288))]);
+    }
+}

@@ -1,0 +1,104 @@
+//! What the headers of a dead letter say, whether a share group or Connect has written it.
+
+use serde::Serialize;
+use vltava_client::{ConsumerRecord, IsolationLevel};
+
+use super::filter::Filter;
+use super::scan::{Direction, Matcher, Scan};
+use super::slots::{self, Kind};
+use super::source::{Scope, Source};
+use super::view::View;
+use crate::frame::{Context, Error, Form, url};
+
+/// How the headers of a share group's dead letter start, and those of Connect's.
+pub(super) const SHARE_PREFIX: &str = "__dlq.errors.";
+pub(super) const CONNECT_PREFIX: &str = "__connect.errors.";
+/// A longer header is truncated.
+const MAX_TEXT_BYTES: usize = 1_000;
+const LISTED: usize = 50;
+
+/// Any producer can write these headers, so each can be absent or wrong.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct DeadLetter {
+    topic: String,
+    partition: Option<i32>,
+    offset: Option<i64>,
+    /// The share group in which the record has failed, or the connector.
+    pub(super) group: Option<String>,
+    pub(super) connector: Option<String>,
+    pub(crate) cause: String,
+    pub(crate) deliveries: Option<i16>,
+    /// Whether its key and value are those of the original.
+    pub(super) has_copy: bool,
+}
+
+impl DeadLetter {
+    pub(super) fn of(record: &ConsumerRecord) -> Option<DeadLetter> {
+        // Connect appends its headers to those of the record, which may itself be a dead letter.
+        let is_source = |prefix: &&str, key: &[u8]| key.strip_prefix(prefix.as_bytes()) == Some(b"topic");
+        let prefix_of = |key: &[u8]| [SHARE_PREFIX, CONNECT_PREFIX].into_iter().find(|prefix| is_source(prefix, key));
+        let prefix = record.headers.iter().rev().find_map(|header| prefix_of(&header.key))?;
+        let header = |name: &str| {
+            let found =
+                record.headers.iter().rfind(|it| it.key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
+            let value = found?.value.as_deref()?;
+            Some(String::from_utf8_lossy(&value[..value.len().min(MAX_TEXT_BYTES)]).into_owned())
+        };
+        Some(DeadLetter {
+            topic: header("topic")?,
+            partition: header("partition").and_then(|it| it.parse().ok()),
+            offset: header("offset").and_then(|it| it.parse().ok()),
+            group: header("group"),
+            connector: header("connector.name"),
+            cause: header("message").or_else(|| header("exception.message")).unwrap_or_default(),
+            deliveries: header("delivery.count").and_then(|it| it.parse().ok()),
+            has_copy: prefix == CONNECT_PREFIX || redrive::Letter(record).copy().is_some(),
+        })
+    }
+
+    /// The label and the link of the original record.
+    pub(crate) fn original(&self) -> Option<(String, String)> {
+        let (topic, (partition, offset)) = (&self.topic, self.partition.zip(self.offset)?);
+        let link = format!("records/{}/{partition}/{offset}", url::segment(topic));
+        Some((format!("{topic}-{partition} at offset {offset}"), link))
+    }
+}
+
+/// The newest dead letters of a share group.
+#[derive(Default, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Letters {
+    pub(crate) rows: Vec<LetterRow>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct LetterRow {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp_ms: i64,
+    pub(crate) letter: DeadLetter,
+}
+
+impl Letters {
+    pub(crate) async fn newest(context: &Context, topic: &str, group: &str) -> Result<Letters, Error> {
+        let _slot = slots::acquire(context, Kind::Page).await?;
+        let source =
+            Source::of(context, IsolationLevel::ReadCommitted, View::of(context, topic, &mut Form::default()))?;
+        let extent = source.extent(Scope::default()).await?;
+        let mut filter = Filter::default();
+        filter.require_exact_header(&format!("{SHARE_PREFIX}group"), group);
+        let matcher = Matcher::new(&source, filter, Scope::default());
+        let mut scan = Scan::new(source, matcher, extent.ranges, Direction::Older, LISTED);
+        scan.failures = extent.failures;
+        if !scan.run(context.config().timeout).await {
+            context.missing("Older dead letters: the search has stopped early. Search the topic's records for them.");
+        }
+        let rows = scan.rows().await.into_iter().filter_map(|row| {
+            let letter = *row.dead_letter?;
+            Some(LetterRow { partition: row.partition, offset: row.offset, timestamp_ms: row.timestamp_ms, letter })
+        });
+        scan.failures.check_access()?;
+        scan.warnings().into_iter().for_each(|warning| context.missing(warning));
+        Ok(Letters { rows: rows.collect() })
+    }
+}

@@ -1,0 +1,142 @@
+//! Decides which masking rules apply to a record: those of its topic, and those of the topic that it was copied from.
+//!
+//! A dead letter names its source in a header. Connect writes that header only on request, so the console also learns
+//! from the connectors' configurations which topics get their dead letters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use vltava_client::{Admin, ConfigResource, ConsumerRecord, DescribeConfigs};
+
+use super::dead_letter::{CONNECT_PREFIX, SHARE_PREFIX};
+use super::decode::Decoding;
+use super::masking::{Mask, MaskingRules};
+use crate::frame::Context;
+
+/// The dead letter topics of connectors that a node remembers, and the sources of each.
+const MAX_TOPICS: usize = 10_000;
+const MAX_SOURCES: usize = 100;
+/// The sources that one scan looks up. All rules apply to the dead letters of further ones.
+const MAX_LOOKUPS: usize = 100;
+/// The default of `errors.deadletterqueue.topic.name.prefix`.
+const DEAD_LETTER_PREFIX: &str = "dlq.";
+
+/// The topics that records come from. `None` stands for any topic.
+type Sources = Option<BTreeSet<String>>;
+
+/// The dead letter topics of all connectors that any user has seen. This only ever hides more, so users can share it.
+#[derive(Default)]
+struct ConnectorTopics(Mutex<BTreeMap<String, Sources>>);
+
+/// Reads the connectors, if a rule applies to the user. Call it before [`Scope::of`].
+pub(super) async fn learn(context: &Context) {
+    if !context.config().masking.hides(context.principal(), None) {
+        return;
+    }
+    let connectors = crate::connect::all_connectors(context, drop).await;
+    let known = context.shared::<ConnectorTopics>();
+    let mut known = known.0.lock();
+    for configured in connectors.iter().map(|it| &it.configured) {
+        let Some(topic) = configured.dead_letters.as_ref().filter(|_| known.len() < MAX_TOPICS) else { continue };
+        let sources = known.entry(topic.clone()).or_insert(Some(BTreeSet::new()));
+        let union = sources.as_ref().zip(configured.all()).map(|(old, new)| old | new);
+        *sources = union.filter(|it| it.len() <= MAX_SOURCES);
+    }
+}
+
+/// The rules for one user and one topic.
+#[derive(Clone)]
+pub(super) struct Scope {
+    rules: MaskingRules,
+    topic: String,
+    connector_topics: BTreeMap<String, Sources>,
+}
+
+impl Scope {
+    /// `None` if no rule applies to the user.
+    pub(super) fn of(context: &Context, topic: &str) -> Option<Scope> {
+        let rules = context.config().masking.of_principal(context.principal())?;
+        Some(Scope {
+            rules,
+            topic: topic.to_owned(),
+            connector_topics: context.shared::<ConnectorTopics>().0.lock().clone(),
+        })
+    }
+}
+
+/// Masks the records of one scan.
+pub(super) struct Masker {
+    scope: Scope,
+    admin: Admin,
+    decoding: Decoding,
+    /// Whether a source is a dead letter topic itself.
+    is_indirect: BTreeMap<String, bool>,
+    /// The mask for the sources of the last record.
+    last: Option<(Sources, Option<Mask>)>,
+}
+
+impl Masker {
+    pub(super) fn new(scope: Scope, admin: Admin, decoding: Decoding) -> Masker {
+        Masker { scope, admin, decoding, is_indirect: BTreeMap::new(), last: None }
+    }
+
+    /// Returns whether the record has changed.
+    pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> bool {
+        if is_connect_status(record) {
+            return Mask::of_connect_status().apply(&mut self.decoding, record).await | self.apply_rules(record).await;
+        }
+        self.apply_rules(record).await
+    }
+
+    async fn apply_rules(&mut self, record: &mut ConsumerRecord) -> bool {
+        let sources = self.sources(record).await;
+        if self.last.as_ref().is_none_or(|(last, _)| *last != sources) {
+            self.last =
+                Some((sources.clone(), self.scope.rules.mask_with_sources(&self.scope.topic, sources.as_ref())));
+        }
+        match &self.last {
+            Some((_, Some(mask))) => mask.apply(&mut self.decoding, record).await,
+            _ => false,
+        }
+    }
+
+    async fn sources(&mut self, record: &ConsumerRecord) -> Sources {
+        let named = |prefix: &str| -> BTreeSet<String> {
+            let headers = record.headers.iter().filter(|it| it.key.strip_prefix(prefix.as_bytes()) == Some(b"topic"));
+            headers.filter_map(|it| Some(String::from_utf8_lossy(it.value.as_deref()?).into_owned())).collect()
+        };
+        let mut sources = named(CONNECT_PREFIX);
+        if let Some(configured) = self.scope.connector_topics.get(&self.scope.topic).filter(|_| sources.is_empty()) {
+            sources = configured.clone()?;
+        }
+        sources.extend(named(SHARE_PREFIX));
+        for source in &sources {
+            // The dead letter of a dead letter no longer names the first topic.
+            if self.is_dead_letter_topic(source).await {
+                return None;
+            }
+        }
+        Some(sources)
+    }
+
+    async fn is_dead_letter_topic(&mut self, topic: &str) -> bool {
+        if let Some(known) = self.is_indirect.get(topic) {
+            return *known;
+        }
+        let is_known = topic.starts_with(DEAD_LETTER_PREFIX) || self.scope.connector_topics.contains_key(topic);
+        if is_known || self.is_indirect.len() >= MAX_LOOKUPS {
+            return true;
+        }
+        let configs = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+        let mut entries = configs.into_values().flatten().flatten();
+        let is_enabled =
+            entries.any(|it| it.name == "errors.deadletterqueue.group.enable" && it.value.as_deref() == Some("true"));
+        self.is_indirect.insert(topic.to_owned(), is_enabled);
+        is_enabled
+    }
+}
+
+/// Connect's status topic has the errors of all connectors.
+fn is_connect_status(record: &ConsumerRecord) -> bool {
+    record.key.as_ref().is_some_and(|key| key.starts_with(b"status-task-") || key.starts_with(b"status-connector-"))
+}

@@ -1,0 +1,158 @@
+//! Dead letters of share groups and of connectors: their pages, the redrive, and the masking that follows them.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
+
+use std::time::Duration;
+
+use serde_json::json;
+use testkit::{TestBroker, eventually};
+use vltava_client::{
+    ConfigChange, ConfigResource, Execution, NewTopic, ShareConsumer, ShareConsumerConfig, TopicPartition,
+};
+
+use crate::support::{self, Browser, admin, create_topic};
+
+const CARD: &str = "4111111111111111";
+const PAYMENT: &str = r#"{"card": {"number": "4111111111111111"}}"#;
+const RULE: [(&str, &str); 2] = [("masking.cards.topics", "payments"), ("masking.cards.fields", "value.card.number")];
+
+/// Lets a share group reject the first record of a topic.
+async fn reject_first(broker: &TestBroker, group: &str, topic: &str, letters: &str, copies: bool) {
+    let admin = admin(broker);
+    let new = NewTopic::new(letters, 1, 1).config("errors.deadletterqueue.group.enable", "true");
+    admin.create_topics([new], Execution::Apply).await;
+    let changes = vec![
+        ConfigChange::set("errors.deadletterqueue.topic.name", letters),
+        ConfigChange::set("errors.deadletterqueue.copy.record.enable", copies.to_string()),
+    ];
+    let altered = admin.alter_configs([(ConfigResource::group(group), changes)], Execution::Apply).await;
+    assert!(altered.values().all(Result::is_ok), "{altered:?}");
+    let start = [(TopicPartition::new(topic, 0), 0)].into();
+    assert!(admin.alter_share_group_offsets(group, &start).await.unwrap().values().all(Result::is_ok));
+    let mut consumer = ShareConsumer::new(ShareConsumerConfig::new(broker.address().to_string(), group)).unwrap();
+    consumer.subscribe([topic]);
+    consumer.poll(Duration::from_secs(60)).await.unwrap().remove(0).reject();
+    consumer.close().await.unwrap();
+}
+
+async fn until_exists(browser: &Browser, path: &str) {
+    eventually(path, async || browser.get(path).await.status == 200).await;
+}
+
+async fn shows_card(browser: &Browser, topic: &str, offset: i64) -> Vec<bool> {
+    until_exists(browser, &format!("/records/{topic}/0/{offset}")).await;
+    let mut shown = Vec::new();
+    let search = "?value=41111&wait=true&as=json".to_owned();
+    for path in
+        [format!("/0/{offset}"), format!("/0/{offset}/bytes"), String::new(), "/export?format=csv".into(), search]
+    {
+        shown.push(browser.html(&format!("/records/{topic}{path}")).await.contains(CARD));
+    }
+    shown.dedup();
+    shown
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_links_to_its_original_and_is_redriven_once() {
+    let (broker, browser) = support::open().await;
+    create_topic(&admin(&broker), "jobs", 1).await;
+    browser.submit("/records/jobs/produce", &[("value", "resize a.png")]).await;
+    reject_first(&broker, "workers", "jobs", "dlq.jobs", false).await;
+    reject_first(&broker, "workers-eu", "jobs", "dlq.jobs", false).await;
+    until_exists(&browser, "/records/dlq.jobs/0/1").await;
+    for path in ["/records/dlq.jobs", "/records/dlq.jobs/0/0", "/groups/workers/dead-letters"] {
+        let html = browser.html(path).await;
+        assert!(html.contains("\"records/jobs/0/0\"") && !html.contains("tombstone"), "{path}: {html}");
+    }
+    assert!(browser.html("/groups/workers").await.contains("dlq.jobs"));
+    assert_eq!(browser.json("/groups/workers/dead-letters").await["letters"].as_array().unwrap().len(), 1);
+    assert_eq!(browser.post("/records/dlq.jobs/0/0/resend", &[("topic", "jobs")]).await.status, 400);
+
+    assert!(browser.post("/groups/workers/count-redrive", &[]).await.text.contains("1 record would be sent back."));
+    assert_eq!(browser.post("/groups/workers/redrive", &[]).await.status, 422);
+    for message in ["1 record was sent back.", "0 records were sent back."] {
+        let html = browser.submit("/groups/workers/redrive", &[("confirm", "workers")]).await;
+        assert!(html.contains(message) && html.contains(">handled<"), "{html}");
+    }
+    let rows = browser.json("/records/jobs").await["rows"].as_array().unwrap().clone();
+    assert_eq!(
+        json!(Vec::from_iter(rows.iter().map(|it| &it["value"]["text"]))),
+        json!(["resize a.png", "resize a.png"])
+    );
+    assert!(browser.html("/groups/workers-eu/dead-letters").await.contains(">waiting<"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masking_follows_a_record_through_the_dead_letters_of_share_groups() {
+    let broker = TestBroker::in_memory_with(&[("errors.deadletterqueue.topic.name.prefix", "")]).await;
+    let browser = support::start(&broker.address().to_string(), &RULE).await;
+    for topic in ["payments", "samples"] {
+        create_topic(&admin(&broker), topic, 1).await;
+        browser.submit(&format!("/records/{topic}/produce"), &[("value", PAYMENT)]).await;
+        reject_first(&broker, topic, topic, &format!("failed-{topic}"), true).await;
+    }
+    assert_eq!(shows_card(&browser, "failed-payments", 0).await, [false]);
+    assert_eq!(shows_card(&browser, "failed-samples", 0).await, [true]);
+    assert_eq!(browser.post("/records/failed-payments/0/0/resend", &[("topic", "samples")]).await.status, 400);
+    reject_first(&broker, "triage", "failed-payments", "failed-again", true).await;
+    assert_eq!(shows_card(&browser, "failed-again", 0).await, [false]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_masked_key_is_hidden_in_the_header_of_a_compacted_dead_letter_topic() {
+    let broker = TestBroker::in_memory().await;
+    let browser = support::start(&broker.address().to_string(), &[RULE[0], ("masking.cards.fields", "key")]).await;
+    for (topic, source, is_shown) in [("a", "payments", false), ("b", "samples", true)] {
+        create_topic(&admin(&broker), topic, 1).await;
+        let headers = format!("__dlq.errors.topic={source}\nvltava.dlq.key={CARD}");
+        browser.submit(&format!("/records/{topic}/produce"), &[("value", "v"), ("headers", &headers)]).await;
+        assert_eq!(browser.html(&format!("/records/{topic}/export")).await.contains(CARD), is_shown);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sinks_failure_leads_the_overview_and_masking_follows_into_its_errors_and_dead_letters() {
+    let directory = tempfile::tempdir().unwrap();
+    let (broker, worker, plain) = crate::connect::start(directory.path()).await;
+    let masked =
+        support::start(&broker.address().to_string(), &[RULE[0], RULE[1], ("connect.url", worker.url())]).await;
+    create_topic(&admin(&broker), "payments", 1).await;
+    plain.submit("/records/payments/produce", &[("value", PAYMENT)]).await;
+    let tolerant = "errors.tolerance=all\nerrors.deadletterqueue.topic.name=";
+    for (name, extra) in [
+        ("strict", String::new()),
+        ("bare", format!("{tolerant}bare")),
+        ("named", format!("{tolerant}named\nerrors.deadletterqueue.context.headers.enable=true")),
+    ] {
+        // The default converter rejects JSON without a schema.
+        let extra = format!("file={}\n{extra}", directory.path().join(name).display());
+        let class = "org.apache.kafka.connect.file.FileStreamSinkConnector";
+        let fields = [("class", class), ("name", name), ("config.topics", "payments"), ("extra", &extra)];
+        plain.submit("/create-connector", &fields).await;
+    }
+    let fails = async || plain.json("/connect/strict").await["connector"]["tasks"][0]["state"] == "FAILED";
+    eventually("the task fails", fails).await;
+    let overview = plain.json("/").await;
+    let rows = overview["health"]["findings"].as_array().unwrap();
+    let commands =
+        Vec::from_iter(rows.iter().filter_map(|it| it["command"].as_str()).filter(|it| it.contains("strict")));
+    assert_eq!((&overview["health"]["tone"], commands.len()), (&json!("bad"), 1), "{overview}");
+    assert!(commands[0].ends_with(worker.url()), "{commands:?}");
+    let page = plain.html("/connect/strict").await;
+    assert!(page.contains("\"records/payments/0/0\"") && page.matches("value.converter:").count() <= 1, "{page}");
+    let lag = &plain.json("/connect/strict").await["lag"];
+    assert!(lag["records"] == 1 || lag["uncommitted"] == 1, "{lag}");
+    assert!(plain.html("/flow").await.contains("failed"));
+
+    let trace = plain.json("/connect/strict").await["connector"]["tasks"][0]["trace"].as_str().unwrap().to_owned();
+    let quote = trace.split(['"', '\'', '`', '\n', '\\', '<', '>']).max_by_key(|it| it.len()).unwrap();
+    let quote = &quote[quote.len().saturating_sub(25)..];
+    assert!(plain.html("/records/connect-status/export").await.contains(quote), "{quote}");
+    for path in ["/", "/connect", "/connect/strict", "/connect/strict?as=json", "/records/connect-status/export"] {
+        assert!(!masked.html(path).await.contains(quote), "{path}: {quote}");
+    }
+    for topic in ["bare", "named"] {
+        assert_eq!([shows_card(&plain, topic, 0).await, shows_card(&masked, topic, 0).await], [[true], [false]]);
+    }
+    let letter = masked.json("/records/named/0/0").await["dead_letter"].clone();
+    assert_eq!((&letter["connector"], &letter["cause"]), (&json!("named"), &json!("[hidden]")));
+}

@@ -1,0 +1,137 @@
+//! What an engineer on call reads: the overview's problems, partial lag, graphs and the flow.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
+
+use formats::client::Definition;
+use formats::schema::SchemaType;
+use security::{Operation, ResourceType};
+use serde_json::{Value, json};
+use testkit::{TestBroker, eventually};
+use vltava_client::{
+    Admin, AdminConfig, ClientConfig, CommittedOffset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
+};
+
+use crate::support::{self, MARKUP, admin, create_topic};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Writes records that are an hour old.
+async fn produce(client: impl Into<ClientConfig>, topic: &str, partition: i32, count: usize) {
+    let producer = Producer::new(ProducerConfig::new(client)).unwrap();
+    let timestamp_ms = runtime::Clock::system().now_ms() - HOUR_MS;
+    for _ in 0..count {
+        let record = ProducerRecord::to(topic).partition(partition).timestamp_ms(timestamp_ms).value("v");
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+}
+
+async fn commit(admin: &Admin, group: &str, topic: &str, partition: i32, offset: i64) {
+    let offsets = [(TopicPartition::new(topic, partition), CommittedOffset::new(offset))];
+    assert!(admin.alter_group_offsets(group, offsets).await.unwrap().values().all(Result::is_ok));
+}
+
+/// The values of a line in a page's first graph.
+fn values(page: &Value, line: usize) -> Vec<f64> {
+    let values = page["graphs"]["charts"][0]["series"][line]["values"].as_array();
+    values.into_iter().flatten().filter_map(Value::as_f64).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_with_records_and_without_a_commit_makes_the_lag_partial() {
+    let (broker, browser) = support::open().await;
+    let (admin, servers) = (admin(&broker), broker.address().to_string());
+    create_topic(&admin, "clicks", 3).await;
+    produce(servers.clone(), "clicks", 0, 5).await;
+    commit(&admin, "slow", "clicks", 0, 2).await;
+    assert_eq!(browser.json("/groups/slow").await["lag"]["is_partial"], false, "the other partitions are empty");
+
+    produce(servers, "clicks", 1, 7).await;
+    for path in ["/groups", "/groups/slow", "/topics/clicks/groups"] {
+        let html = browser.html(path).await;
+        assert!(html.contains("≥ 3") && html.contains("up to 7 without a commit"), "{path}: {html}");
+    }
+    commit(&admin, "slow", "clicks", 1, 1).await;
+    let lag = &browser.json("/groups").await["groups"][0]["lag"];
+    assert_eq!((&lag["records"], &lag["is_partial"]), (&json!(9), &json!(false)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_the_graphs_and_the_flow_follow_the_acls_and_leave_out_the_consoles_reads() {
+    let broker = TestBroker::secured_with(&[("offsets.topic.num.partitions", "1")]).await;
+    let client = support::client_of(&broker, "admin").client_id(MARKUP);
+    let admin = Admin::new(AdminConfig::new(client.clone())).unwrap();
+    let console = support::secured(&broker, &[]).await;
+    let (root, bob) = (console.login("admin").await, console.login("bob").await);
+    for (topic, count) in [("orders", 3), ("salaries", 20)] {
+        create_topic(&admin, topic, 1).await;
+        produce(client.clone(), topic, 0, count).await;
+        commit(&admin, "billing", topic, 0, 0).await;
+    }
+    commit(&admin, "audit", "orders", 0, 1).await;
+    commit(&admin, "current", "orders", 0, 3).await;
+    broker.allow("bob", Operation::Read, ResourceType::Topic, "orders").await;
+    broker.allow("bob", Operation::Describe, ResourceType::Group, "billing").await;
+
+    let behind = |page: &Value| -> Vec<Value> {
+        page["groups_behind"].as_array().unwrap().iter().map(|it| json!([it["id"], it["lag"]["records"]])).collect()
+    };
+    let both = [json!(["billing", 23]), json!(["audit", 2])];
+    let has_both = |found: Vec<Value>| found.len() == 2 && both.iter().all(|it| found.contains(it));
+    eventually("two groups are behind", async || has_both(behind(&root.json("/").await))).await;
+    let overview = bob.json("/").await;
+    assert_eq!((behind(&overview), &overview["health"]["tone"]), (vec![json!(["billing", 3])], &json!("warn")));
+    assert!(overview["health"]["sentence"].as_str().unwrap().starts_with("Group billing is 1 h"), "{overview}");
+
+    let highest_lag = |page: Value| values(&page, 0).into_iter().fold(0.0, f64::max);
+    eventually("the lag is drawn", async || highest_lag(root.json("/groups/billing").await) > 3.0).await;
+    assert_eq!(highest_lag(bob.json("/groups/billing").await), 3.0);
+
+    // The pages above have fetched records. This fetch comes after the sample, too.
+    let is_sampled = async || values(&root.json("/topics/orders").await, 0).iter().any(|rate| *rate > 0.0);
+    eventually("the topic's rate is drawn", is_sampled).await;
+    root.html("/records/orders").await;
+    let topic = root.json("/topics/orders").await;
+    assert_eq!((topic["usage"]["bytes_out_per_second"].as_f64(), values(&topic, 1).iter().sum()), (Some(0.0), 0.0));
+
+    eventually("the producer is drawn", async || root.json("/flow").await["topics"][0]["writers"][0]["name"] == MARKUP)
+        .await;
+    let html = root.html("/flow").await;
+    assert!(html.contains("lag 20 (1 h") && html.contains("<svg class=\"flow\"") && !html.contains("<img"), "{html}");
+    assert_eq!(root.json("/flow?q=audit").await["topics"].as_array().unwrap().len(), 1);
+    let flow = bob.json("/flow").await;
+    let [topic] = &flow["topics"].as_array().unwrap()[..] else { panic!("{flow}") };
+    assert_eq!((&topic["writers"], topic["readers"].as_array().unwrap().len()), (&json!([]), 1));
+    assert_eq!(root.json("/clients?q=onerror").await["clients"][0]["topics"][0], "orders");
+    assert_eq!(root.json("/brokers/1").await["graphs"]["charts"].as_array().unwrap().len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subject_links_only_to_a_topic_that_exists_and_topics_show_their_retention() {
+    let setup = crate::schemas::setup().await;
+    create_topic(&admin(&setup.broker), "real", 1).await;
+    for topic in ["real", "absent"] {
+        let (subject, link) = (format!("{topic}-value"), format!("href=\"records/{topic}\""));
+        setup.client.register(&subject, &Definition::new(SchemaType::Avro, r#""int""#), false).await.unwrap();
+        for path in ["/schemas".to_owned(), format!("/schemas/{subject}")] {
+            assert_eq!(setup.browser.html(&path).await.contains(&link), topic == "real", "{path}");
+        }
+    }
+    let topic = &setup.browser.json("/topics").await["topics"][0];
+    assert_eq!((&topic["cleanup_policy"], &topic["retention"]), (&json!("delete"), &json!("7 days")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_at_the_default_url_is_used_only_by_its_own_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let ((own, worker, _), other) = (crate::connect::start(directory.path()).await, TestBroker::in_memory().await);
+    let start = async |broker: &TestBroker| {
+        let mut config = support::config(&broker.address().to_string(), &[]);
+        config.look_for_connect_at(worker.url());
+        support::start_with(config).await
+    };
+    let browser = start(&own).await;
+    eventually("the worker is found", async || browser.json("/connect").await["is_configured"] == true).await;
+    let ids = [admin(&own).describe_cluster(false).await, admin(&other).describe_cluster(false).await];
+    let [own_id, other_id] = ids.map(|it| it.unwrap().cluster_id);
+    assert_ne!(own_id, other_id);
+    assert!(start(&other).await.html("/connect").await.contains("No Connect worker is running"));
+}
