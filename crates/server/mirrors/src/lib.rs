@@ -76,6 +76,7 @@ use copy::Progress;
 pub use deleted_groups::mirror_of_group;
 pub use local_groups::{GroupReader, LocalGroups};
 pub use offsets::epoch_to_commit;
+pub use rejoin::is_rehearsal;
 pub use rewind::rewind;
 use settings::MirrorSettings;
 use source::Source;

@@ -28,7 +28,7 @@ pub(super) const DISCARDED_ENDS: &str = "discarded.ends";
 const KEPT_KEYS: [&str; 3] = ["gaps.", "skipped", "tombstones."];
 
 /// A rehearsal keeps compaction suspended, so that its writes replace no copied value.
-pub(super) fn is_rehearsal(stored: &MirroredTopic) -> bool {
+pub fn is_rehearsal(stored: &MirroredTopic) -> bool {
     !stored.text(REHEARSAL).is_empty() && stored.is_cleanup_suspended()
 }
 

@@ -146,6 +146,13 @@ async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_th
     let condition = standby.wait_for(NAME).await;
     assert!(!standby.run("vltava groups list").contains("connect-cluster"));
 
+    standby.run("vltava mirrors failover forth --rehearse");
+    eventually("the worker keeps waiting", async || {
+        standby.wait_for(NAME).await["cause"].to_string().contains("rehearsal")
+    })
+    .await;
+    standby.run("vltava mirrors rejoin forth --truncate");
+
     drop(old);
     standby.run_command(&condition);
     standby.wait_until_cleared(NAME).await;

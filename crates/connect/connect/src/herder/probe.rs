@@ -1,7 +1,7 @@
 //! Asks the cluster whether the worker can use it, and whether it is a standby.
 //!
 //! On a standby, the internal topics are read-only copies with the connectors of the primary. Running them would make each
-//! sink write everything twice.
+//! sink write everything twice. So would running them in the rehearsal of a failover or of a restore.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use connect_api::{Error, Result};
 use tokio::time::{Instant, sleep};
 use vltava_client::{Admin, AdminConfig, ClusterDescription, ErrorCode};
 use wire::MirrorRequest;
+use wire::mirror_response::Mirror;
 
 use crate::WorkerConfig;
 
@@ -44,15 +45,20 @@ impl Probe {
     /// The condition of a standby, if a mirror maintains any of the internal topics.
     pub async fn standby(&mut self) -> Result<Option<Condition>> {
         for topic in self.topics.clone() {
-            if let Some(mirror) = self.mirror_of(&topic).await? {
-                let cause = format!("the topic {topic} is a read-only copy that mirror {mirror} maintains");
+            if let Some(Mirror { name: mirror, state, .. }) = self.mirror_of(&topic).await? {
+                let cause = match state.as_str() {
+                    "rehearsal" => {
+                        format!("the failover of the topic {topic} from mirror {mirror} is only a rehearsal")
+                    }
+                    _ => format!("the topic {topic} is a read-only copy that mirror {mirror} maintains"),
+                };
                 return Ok(Some(WORKER_ON_STANDBY.because(cause).mirror(mirror)));
             }
         }
         Ok(None)
     }
 
-    async fn mirror_of(&mut self, topic: &str) -> Result<Option<String>> {
+    async fn mirror_of(&mut self, topic: &str) -> Result<Option<Mirror>> {
         use ErrorCode::{
             ClusterAuthorizationFailed, InvalidRequest, ResourceNotFound, TopicAuthorizationFailed, UnsupportedVersion,
         };
@@ -61,7 +67,7 @@ impl Probe {
         }
         let request = MirrorRequest { action: "owner".into(), name: topic.into(), ..Default::default() };
         let error = match health::mirrors::request(&self.admin, &request).await {
-            Ok(response) => return Ok(response.mirrors.first().map(|mirror| mirror.name.to_string())),
+            Ok(response) => return Ok(response.mirrors.into_iter().next()),
             Err(error) => error,
         };
         match error.code() {
@@ -70,6 +76,7 @@ impl Probe {
                 self.unsupported_until = Some(Instant::now() + UNSUPPORTED_INTERVAL);
                 Ok(None)
             }
+            Some(ErrorCode::PolicyViolation) => Err(Error::failed(error).context("the worker runs no connector")),
             // The first write to the topic reports the missing permission.
             Some(TopicAuthorizationFailed) => Ok(None),
             _ => Err(Error::retriable(error).context(format!("cannot find out whether {topic} is mirrored"))),

@@ -43,13 +43,22 @@ async fn task(context: &Context, tags: &UnknownTags) -> Result<MirrorReport, Ref
     context.node.broker().mirrors.perform(&decode(tags)?).await
 }
 
-/// The mirror that maintains a topic, while the topic is read-only.
+/// The mirror that maintains a topic, while the topic is read-only or its failover is only rehearsed.
 fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
     if !context.allows(Operation::Write, Resource::topic(topic)) {
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "this needs Write on the topic"));
     }
-    let state = context.node.cluster.image().read_only_topic(topic);
-    let mirror = state.map(|it| wire::mirror_response::Mirror { name: it.mirror().into(), ..Default::default() });
+    let image = context.node.cluster.image();
+    if image.store_claim().is_some_and(|it| it.is_read_only) {
+        return Err(Refusal::new(ErrorCode::PolicyViolation, "the cluster is the read-only rehearsal of a restore"));
+    }
+    let copy = image.read_only_topic(topic).map(|it| (it, "read-only"));
+    let copy = copy.or_else(|| image.mirrored_topic(topic).filter(mirrors::is_rehearsal).map(|it| (it, "rehearsal")));
+    let mirror = copy.map(|(it, state)| wire::mirror_response::Mirror {
+        name: it.mirror().into(),
+        state: state.into(),
+        ..Default::default()
+    });
     Ok(MirrorResponse { mirrors: mirror.into_iter().collect(), ..Default::default() })
 }
 
