@@ -136,7 +136,7 @@ class Application:
         expect_equal("the finished jobs", sorted(self.done, key=json.dumps), sorted(self.jobs, key=json.dumps))
 
     def check_pipeline(self, nodes: Cluster) -> None:
-        """Only lines at risk are missing or repeated, the sink has all others, and the counts are those of the input."""
+        """Only lines at risk are missing or repeated, and the sink and the counts match the input topic."""
         self.write_lines(10)
         stored: list[str] = []
 
@@ -151,7 +151,8 @@ class Application:
         wait_for("the sink", lambda: set((self.folder / "copy.txt").read_text().splitlines()) >= set(stored))
         words = Counter(" ".join(stored).encode().split())
         with Reader(nodes.brokers[0], "words.output", 1, nodes.client_settings) as output:
-            wait_for("the counts", lambda: words.items() <= {key: it[-1] for key, it in results(output).items()}.items())
+            wait_for("the counts", lambda: results(output),
+                     until=lambda found: all(found[word][-1:] == [count] for word, count in words.items()))
 
     def reset_streams(self, nodes: Cluster) -> None:
         """The manual's remedy for state that does not fit the offsets."""

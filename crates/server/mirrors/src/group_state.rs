@@ -22,6 +22,8 @@ use super::{Mirrors, Result};
 pub(super) const OMITTED_TOPICS: &str = "omitted.topics";
 pub(super) const CONFIG_ERROR: &str = "config-error";
 pub(super) const REJECTED_KEY: &str = "rejected.key";
+/// Set while the start offsets of a share group cannot be copied.
+pub(super) const LACKS_OFFSETS: &str = "lacks.offsets";
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const GROUPS_AT_ONCE: usize = 200;
@@ -43,10 +45,13 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
-        let offsets = self.copy_share_offsets(view, CARRY, &found.shares).await.map(|it| it.problems);
+        let offsets = self.copy_share_offsets(view, CARRY, &found.shares).await;
+        let copied = offsets.iter().flat_map(|it| it.group_ids.iter().cloned()).collect();
+        let offsets = offsets.map(|it| it.problems);
+        let flags = self.flag_missing_offsets(view, found, &copied).await.map(|()| Vec::new());
         let configs = self.copy_group_configs(source, view, found, is_full).await;
         let mut problems = Vec::new();
-        for result in [offsets, configs] {
+        for result in [offsets, flags, configs] {
             match result {
                 Ok(more) => problems.extend(more),
                 Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
@@ -77,6 +82,24 @@ impl Mirrors {
         Ok(())
     }
 
+    async fn flag_missing_offsets(&self, view: &mut View, found: &SourceGroups, copied: &BTreeSet<Str>) -> Result<()> {
+        let mut updates = Vec::new();
+        for id in found.shares.iter().filter(|it| !it.commits.is_empty()).map(|it| &it.group_id) {
+            let flag = (!copied.contains(id)).then(|| Str::from_static("true"));
+            if stored(view, id).get(LACKS_OFFSETS) != flag.as_ref() {
+                updates.push(Group {
+                    group_id: id.clone(),
+                    changes: vec![entry(LACKS_OFFSETS, flag)],
+                    ..Group::default()
+                });
+            }
+        }
+        for groups in updates.chunks(GROUPS_AT_ONCE) {
+            self.update_groups(view, groups.to_vec()).await?;
+        }
+        Ok(())
+    }
+
     async fn copy_group_configs(
         &self,
         source: &mut Source,
@@ -85,7 +108,7 @@ impl Mirrors {
         is_full: bool,
     ) -> Result<Vec<Str>> {
         let known: BTreeSet<Str> = view.image.mirrored_groups(&view.name).map(|(id, _)| id.into()).collect();
-        let has_configs = |id: &&Str| stored(view, id).keys().any(|name| name != OMITTED_TOPICS);
+        let has_configs = |id: &&Str| has_seen_configs(&stored(view, id));
         let mut ids: BTreeSet<Str> = known.iter().filter(has_configs).cloned().collect();
         ids.extend(found.shares.iter().map(|it| it.group_id.clone()));
         if is_full {
@@ -108,6 +131,7 @@ impl Mirrors {
                 changes.extend(configs.get(id).into_iter().flat_map(|it| config_changes(view, id, it)));
                 // While the group's offsets cannot be read, what is known of it stays.
                 let is_gone = found.problems.is_empty() && !found.listed.contains(id);
+                changes.extend(is_gone.then(|| entry(LACKS_OFFSETS, None)));
                 if omitted.contains_key(id) || is_gone {
                     changes.push(entry(OMITTED_TOPICS, omitted.get(id).filter(|it| !it.is_empty()).cloned()));
                 }
@@ -163,6 +187,10 @@ fn stored(view: &View, id: &str) -> std::sync::Arc<Configs> {
     view.image.configs_of(&group_resource(&view.name, id)).cloned().unwrap_or_default()
 }
 
+fn has_seen_configs(stored: &Configs) -> bool {
+    stored.keys().any(|name| name != OMITTED_TOPICS && name != LACKS_OFFSETS)
+}
+
 fn entry(name: &str, value: Option<Str>) -> Change {
     Change { name: name.into(), value, ..Change::default() }
 }
@@ -191,7 +219,7 @@ fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs
         }
         changes.push(entry(&format!("{}{name}", key::COPIED_PREFIX), new.cloned()));
         // The first copy also replaces what this cluster had before the mirror, as on the way back.
-        if stored.keys().all(|name| name == OMITTED_TOPICS) || own.get(name) == old {
+        if !has_seen_configs(&stored) || own.get(name) == old {
             changes.push(Change { is_config: true, ..entry(name, new.cloned()) });
         }
     }

@@ -11,7 +11,7 @@ use metadata::state::StateTopic;
 use types::Str;
 
 use super::Mirrors;
-use super::group_state::{CONFIG_ERROR, OMITTED_TOPICS, REJECTED_KEY};
+use super::group_state::{CONFIG_ERROR, LACKS_OFFSETS, OMITTED_TOPICS, REJECTED_KEY};
 use super::patterns::Patterns;
 use super::view::{LocalTopic, STOPPED, View};
 
@@ -72,6 +72,12 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         let note = |error| format!("not carried: configs of group {id}, so this cluster's apply: {error}");
         notes.extend(stored.get(CONFIG_ERROR).map(note));
+        if !is_planned && stored.contains_key(LACKS_OFFSETS) {
+            notes.push(format!(
+                "not carried: the start offsets of share group {id}, which may skip its backlog: check them with `vltava \
+                 groups describe`, and set them with `vltava groups reset-offsets`"
+            ));
+        }
     }
     for name in topics.iter().map(|it| &it.image.name).filter(|_| !is_planned) {
         let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();

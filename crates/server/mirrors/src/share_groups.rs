@@ -101,13 +101,14 @@ impl Mirrors {
         self.copy_offsets(view, kind, &[], groups).await
     }
 
-    /// Does the task at the coordinator of its groups.
+    /// Does the task at the coordinator of its groups. The report lists those that are up to date.
     pub(super) async fn carry_share_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
         self.check_current(task)?;
         let mut report = MirrorReport::default();
         let carried: Vec<_> = task.groups.iter().map(|group| self.carry(task, group)).collect();
         for (group, result) in task.groups.iter().zip(tasks::join_all(carried).await) {
             let id = &group.group_id;
+            report.group_ids.extend(result.is_ok().then(|| id.clone()));
             match result {
                 Ok(Some(topic)) if task.kind == CARRY_FINAL => report.notes.push(
                     format!(

@@ -187,3 +187,15 @@ async fn mirror_names_the_topics_and_configs_that_a_queue_would_lack() {
     assert!(target.shell.run("vltava groups redrive workers --execute").contains("1 record sent"));
     assert_eq!(target.work("--count 4"), "2\n3\n4\n1\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_names_a_share_group_whose_offsets_cannot_be_copied() {
+    let too_many = [("share.coordinator.state.topic.replication.factor", "3")];
+    let (mut source, target) = tokio::join!(Site::first(&[]), Site::second(&too_many));
+    source.fill_queue("").await;
+    target.mirror("old", &source, "");
+    let note = "not carried: the start offsets of share group workers";
+    target.until("vltava mirrors failover old --dry-run 2>&1", |it| it.contains(note)).await;
+    source.node.kill();
+    assert!(target.shell.run("vltava mirrors failover old 2>&1").contains(note));
+}
