@@ -15,6 +15,9 @@ from harness.environment import VLTAVA
 from harness.node import SingleNode
 from harness.server import write_properties
 
+# In an SVG drawing, the property `href` is no string.
+LINK_TARGETS = "(links) => links.map((it) => new URL(it.getAttribute('href'), document.baseURI).href)"
+
 
 def shape(url: str) -> str:
     """What the links to one kind of page have in common."""
@@ -397,7 +400,7 @@ class ConsoleTest(BrowserTest):
             self.assertTrue(response and response.ok, url)
             self.assertEqual(self.page.locator(".injected").count(), 0, url)
             self.save(shape(url))
-            for link in self.page.eval_on_selector_all("a[href]", "(links) => links.map((it) => it.href)"):
+            for link in self.page.eval_on_selector_all("a[href]", LINK_TARGETS):
                 is_download = urlsplit(link).path.endswith("/bytes")
                 if link.startswith(queue[0]) and not is_download and shape(link) not in seen:
                     seen.add(shape(link))
