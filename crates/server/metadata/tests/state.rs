@@ -33,7 +33,8 @@ fn every_internal_topic_has_a_row() {
             let text = read(&path);
             let constants = text.lines().filter(|line| line.contains("const ") && !line.contains("CLIENT_ID"));
             let names = constants.filter_map(|line| line.split_once("&str = \"__")?.1.split('"').next());
-            found.extend(names.map(|name| format!("__{name}")));
+            // Headers have dots in their names, and partition directories a hyphen.
+            found.extend(names.filter(|name| !name.contains(['.', '-'])).map(|name| format!("__{name}")));
         }
     }
     let listed = KINDS.iter().flat_map(|kind| kind.internal_topics).map(|name| (*name).to_owned());

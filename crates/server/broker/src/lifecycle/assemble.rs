@@ -218,7 +218,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
     let remote = node.store.clone().map(|store| {
         Remote::new(store, node.cluster_id.clone(), logs.clone(), client(), throttles.clone(), background.clone())
     });
-    let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone()));
+    let shared_groups = Arc::new(super::shared_groups::SharedGroups(groups.clone(), persister.clone()));
     let wal = remote.clone().map(|remote| Arc::new(Wal::new(remote, shared_groups.clone(), disk, background.clone())));
     let fetcher_parts = FetcherParts {
         downloads: wal.as_ref().map(|wal| wal.downloads.clone()),
@@ -242,6 +242,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         controller: node.controller.clone(),
         groups: shared_groups,
         offsets_topic: crate::api::topics::auto_create::topic(node, types::CONSUMER_OFFSETS),
+        share_state_topic: crate::api::topics::auto_create::topic(node, types::SHARE_GROUP_STATE),
         background: background.clone(),
     });
     let isr = IsrManager {
