@@ -15,6 +15,8 @@ spec:
   secretName: {{ include "vltava.tlsSecret" . }}
   issuerRef: {name: {{ .Values.tls.certManager.issuerName | quote }}, kind: {{ .Values.tls.certManager.issuerKind }}}
   privateKey: {encoding: PKCS8}
+  # A node raises certificate-expiring 30 days before the end, which is when cert-manager would renew by default.
+  renewBefore: 840h
   usages: [digital signature, key encipherment, server auth, client auth]
   dnsNames: {{ uniq $names | toJson }}
   {{- with $addresses }}

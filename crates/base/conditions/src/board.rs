@@ -28,6 +28,8 @@ struct Board {
     random: Random,
     state: Mutex<State>,
     reports: Mutex<Reports>,
+    /// The log lines that the next tick writes.
+    deferred: Mutex<Vec<Line>>,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +86,7 @@ pub(crate) enum Held {
 }
 
 /// A log line. It is written after the locks are released, because the log may be on a disk that hangs.
+#[derive(Debug)]
 pub(crate) struct Line {
     active: Active,
     has_ended: bool,
@@ -102,7 +105,8 @@ impl Conditions {
     /// The conditions of a service. `reporter` names the process for an operator.
     pub fn new(reporter: &str, clock: Clock, random: Random) -> Conditions {
         let state = State { reporter: reporter.to_owned(), ..State::default() };
-        Conditions(Arc::new(Board { clock, random, state: Mutex::new(state), reports: Mutex::default() }))
+        let (state, reports, deferred) = (Mutex::new(state), Mutex::default(), Mutex::default());
+        Conditions(Arc::new(Board { clock, random, state, reports, deferred }))
     }
 
     /// Changes the name of the process, for a service that learns its address late.
@@ -129,7 +133,16 @@ impl Conditions {
 
     /// A handle with which one part raises and clears its conditions.
     pub fn raiser(&self) -> Raiser {
-        Raiser::new(self.clone())
+        Raiser::new(self.clone(), Conditions::write)
+    }
+
+    /// The same for a thread that must never wait for a disk. The next tick writes its log lines.
+    pub fn non_blocking_raiser(&self) -> Raiser {
+        Raiser::new(self.clone(), |conditions, lines| {
+            let mut deferred = conditions.0.deferred.lock();
+            deferred.extend(lines);
+            deferred.truncate(MAX_PER_NAME);
+        })
     }
 
     /// The retries of one operation.
@@ -139,6 +152,12 @@ impl Conditions {
 
     /// Announces the conditions whose patience has ended, and drops expired reports. Call it every second.
     pub fn tick(&self) {
+        self.announce();
+        let deferred = std::mem::take(&mut *self.0.deferred.lock());
+        self.write(deferred);
+    }
+
+    fn announce(&self) {
         let now = self.0.clock.monotonic();
         let mut lines = Vec::new();
         let mut state = self.0.state.lock();
@@ -157,7 +176,7 @@ impl Conditions {
 
     /// The conditions of this process, and those that services have reported to it.
     pub fn list(&self) -> Listing {
-        self.tick();
+        self.announce();
         let mut listing = Listing::default();
         let state = self.0.state.lock();
         for (name, of_name) in &state.names {
@@ -254,7 +273,7 @@ impl Conditions {
         entry.due.is_none().then(|| entry.line(reporter, *node, true, &of_name.lines))
     }
 
-    pub(crate) fn write(&self, lines: impl IntoIterator<Item = Line>) {
+    fn write(&self, lines: Vec<Line>) {
         for Line { active, has_ended, limit } in lines {
             let Active { name, severity, subject, problem, cause, remedy, .. } = &active;
             let (condition, subject) = (name.as_str(), Some(subject.to_string()).filter(|it| !it.is_empty()));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
-use crate::board::Held;
+use crate::board::{Held, Line};
 use crate::{Condition, Conditions, Kind, Subject};
 
 type Key = (&'static str, Subject);
@@ -16,11 +16,12 @@ type Key = (&'static str, Subject);
 pub struct Raiser {
     conditions: Conditions,
     held: Mutex<BTreeMap<Key, Held>>,
+    write: fn(&Conditions, Vec<Line>),
 }
 
 impl Raiser {
-    pub(crate) fn new(conditions: Conditions) -> Raiser {
-        Raiser { conditions, held: Mutex::default() }
+    pub(crate) fn new(conditions: Conditions, write: fn(&Conditions, Vec<Line>)) -> Raiser {
+        Raiser { conditions, held: Mutex::default(), write }
     }
 
     /// Raises a condition that may pass. It is announced when it has lasted for the patience of its kind.
@@ -48,6 +49,11 @@ impl Raiser {
         self.release(|name, subject| name == kind.name && matches(subject));
     }
 
+    /// Whether this raiser holds no condition.
+    pub fn is_empty(&self) -> bool {
+        self.held.lock().is_empty()
+    }
+
     /// Clears all conditions of this raiser.
     pub fn clear(&self) {
         self.release(|_, _| true);
@@ -64,7 +70,7 @@ impl Raiser {
         let (held, line) = self.conditions.hold(condition, all.get(&key).copied(), is_urgent);
         all.insert(key, held);
         drop(all);
-        self.conditions.write(line);
+        (self.write)(&self.conditions, Vec::from_iter(line));
     }
 
     fn release(&self, has_ended: impl Fn(&'static str, &Subject) -> bool) {
@@ -73,7 +79,7 @@ impl Raiser {
         let lines: Vec<_> =
             ended.filter_map(|((name, subject), held)| self.conditions.release(name, &subject, held)).collect();
         drop(all);
-        self.conditions.write(lines);
+        (self.write)(&self.conditions, lines);
     }
 }
 

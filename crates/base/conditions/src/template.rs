@@ -5,21 +5,49 @@
 type Values<'v> = &'v dyn Fn(&str) -> Option<String>;
 
 const WORDS: &str = "...";
+/// Its value can be the flag `--from-env`.
+const FILE: &str = "{file}";
 
 /// A placeholder without a value becomes its name in upper case.
 pub(crate) fn render(template: &str, values: Values<'_>) -> String {
-    let parts = template.split('`').enumerate().map(|(index, part)| fill(part, index % 2 == 1, values));
+    let parts = template.split('`').enumerate().map(|(index, part)| match index % 2 {
+        0 => fill(part, false, values),
+        _ => fill_command(part, values),
+    });
     parts.collect::<Vec<_>>().join("`")
 }
 
 /// The first command of a template, or an empty text. It is cut out first, because a value can contain a backtick.
 pub(crate) fn command(template: &str, values: Values<'_>) -> String {
-    fill(template.split('`').nth(1).unwrap_or_default(), true, values)
+    fill_command(template.split('`').nth(1).unwrap_or_default(), values)
 }
 
 /// The names of the placeholders.
 pub(crate) fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(WORDS)))
+}
+
+/// A name can start with `-`, and must not be taken for a flag. It is joined to its flag with `=`, or moves behind `--`.
+fn fill_command(template: &str, values: Values<'_>) -> String {
+    let mut words: Vec<String> = Vec::new();
+    let mut operands = Vec::new();
+    let mut previous = "";
+    for word in template.split(' ') {
+        let text = fill(word, true, values);
+        let is_name = word.starts_with('{') && word != FILE && !word.contains(WORDS);
+        let looks_like_flag = is_name && text.trim_start_matches('\'').starts_with('-');
+        match words.last_mut().filter(|_| previous.starts_with("--")) {
+            _ if text.is_empty() => {}
+            Some(flag) if looks_like_flag => *flag += &format!("={text}"),
+            // The operands keep their order.
+            None if looks_like_flag || is_name && !operands.is_empty() => operands.push(text),
+            _ => words.push(text),
+        }
+        previous = word;
+    }
+    words.extend((!operands.is_empty()).then(|| "--".to_owned()));
+    words.extend(operands);
+    words.join(" ")
 }
 
 fn fill(mut template: &str, is_command: bool, values: Values<'_>) -> String {
@@ -29,9 +57,7 @@ fn fill(mut template: &str, is_command: bool, values: Values<'_>) -> String {
     {
         text += before;
         match values(name.trim_end_matches(WORDS)) {
-            Some(value) if is_command && value.is_empty() => {
-                text.truncate(text.strip_suffix(' ').unwrap_or(&text).len())
-            }
+            Some(value) if value.is_empty() => {}
             Some(value) if is_command && name.ends_with(WORDS) => {
                 text += &value.split(' ').map(quoted).collect::<Vec<_>>().join(" ");
             }
@@ -67,6 +93,22 @@ mod tests {
         assert_eq!(command(template, &values), "vltava groups delete 'a b' TOPIC");
         let values = |name: &str| Some(if name == "flags" { "--set a=$b" } else { "" }.to_owned());
         assert_eq!(command("`vltava serve {file} {flags...}`", &values), "vltava serve --set 'a=$b'");
+    }
+
+    #[test]
+    fn a_name_with_a_leading_hyphen_is_no_flag() {
+        let values = |name: &str| {
+            let all = [("group", "-a b"), ("topic", "-t"), ("partition", "0"), ("file", "--from-env")];
+            all.iter().find(|it| it.0 == name).map(|it| it.1.to_owned())
+        };
+        for (template, expected) in [
+            ("`alter --group {group} --set k={topic}`", "alter --group='-a b' --set k=-t"),
+            ("`abort {topic}:{partition} --offset {partition}`", "abort --offset 0 -- -t:0"),
+            ("`dismiss {topic} {partition}`", "dismiss -- -t 0"),
+            ("`serve {file} --check`", "serve --from-env --check"),
+        ] {
+            assert_eq!(command(template, &values), expected);
+        }
     }
 
     proptest! {

@@ -40,6 +40,8 @@ fn every_row_has_a_unique_name_a_meaning_and_a_command() {
         assert!(name.chars().all(|it| it.is_ascii_lowercase() || it == '-'), "{name}");
         assert!(kind.meaning.ends_with('.') && !kind.meaning.contains('|'), "the meaning of {name}");
         assert!(!kind.because("").describe("", None, 0).command.is_empty(), "the remedy of {name} has no command");
+        // The console copies the first command without the words around it.
+        assert!(!kind.because("").describe("", None, 0).command.starts_with("rm "), "{name} starts by deleting files");
         assert!(matches!(kind.source, Source::Cluster(_)) || !kind.problem.is_empty(), "{name} has no problem");
     }
 }

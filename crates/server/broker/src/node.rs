@@ -100,7 +100,6 @@ pub(crate) struct Node {
 /// The conditions that `survey` finds in the node's state.
 #[derive(Debug)]
 pub(crate) struct Surveyed {
-    pub(crate) fitness: Raiser,
     pub(crate) logs: Raiser,
     pub(crate) strays: Raiser,
     pub(crate) missing_topics: Mutex<BTreeMap<&'static str, MissingTopic>>,
@@ -116,8 +115,8 @@ pub(crate) struct MissingTopic {
 
 impl Surveyed {
     pub(crate) fn new(conditions: &Conditions) -> Surveyed {
-        let [fitness, logs, strays] = std::array::from_fn(|_| conditions.raiser());
-        Surveyed { fitness, logs, strays, missing_topics: Mutex::default() }
+        let [logs, strays] = std::array::from_fn(|_| conditions.raiser());
+        Surveyed { logs, strays, missing_topics: Mutex::default() }
     }
 }
 

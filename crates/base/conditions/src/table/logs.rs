@@ -2,8 +2,8 @@
 
 use crate::Kind;
 
-const RECOVER: &str =
-    "read the copy with `vltava log dump --records {path}`, produce what is needed again, and run `rm -r {path}`";
+const RECOVER: &str = "read the copy with `vltava log dump --records {path}`; if its records are needed, run \
+     `vltava log resend {path}` on one of the brokers that have a copy; then run `rm -r {path}`";
 
 kinds! {
     /// A replica is [corrupt](operating.md#corruption) and not repaired yet.
@@ -35,7 +35,10 @@ kinds! {
     MISSING_RECORDS = Kind::error("missing-records")
         .problem("logs on {reporter} lack their first records")
         .cause("files were removed, or a wrong clock expired them; each log is fetched again once its leader's is verified")
-        .remedy("if this stays, repair the leader's log; or stop the broker and run `rm -r {path}`");
+        .remedy(
+            "if this stays, repair the log of the leader that `vltava topics describe {topic}` shows; or, if that log is \
+             intact, stop this broker and run `rm -r {path}`",
+        );
 
     /// A broker has [set a log aside](operating.md#stray-logs).
     STRAY_LOG = Kind::warning("stray-log")

@@ -43,6 +43,7 @@ async fn truncated_records_are_read_and_dismissed_by_the_commands() {
     let output = operator.run_all_commands(&condition);
     assert!(output.contains("acknowledged") && !output.contains("on-both"), "{output}");
     operator.wait_until_cleared("truncated-committed").await;
+    assert_eq!(operator.run("vltava consume t"), "on-both\nin-its-place\nacknowledged\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,6 +58,12 @@ async fn stray_log_is_read_and_dismissed_by_the_commands() {
     operator.run_all_commands(&operator.wait_for("stray-log").await);
     operator.wait_until_cleared("stray-log").await;
     assert!(!stray.exists());
+
+    // Only the check finds one that appears while the broker runs. It also clears without another check.
+    operator.run(&format!("cp -r {} {}", node.data().join("t-0").display(), stray.display()));
+    operator.try_run("vltava cluster health");
+    operator.run_all_commands(&operator.wait_for("stray-log").await);
+    operator.wait_until_cleared("stray-log").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

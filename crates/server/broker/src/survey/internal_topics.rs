@@ -22,7 +22,9 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
     }
     let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
     let (mut missing, needed_at) = (node.surveyed.missing_topics.lock(), node.clock.monotonic());
-    let topic = missing.entry(name).or_insert_with(|| MissingTopic { needed_at, raiser: node.conditions.raiser() });
+    // Requests wait for this lock, so its holder must not write to the log.
+    let first_need = || MissingTopic { needed_at, raiser: node.conditions.non_blocking_raiser() };
+    let topic = missing.entry(name).or_insert_with(first_need);
     topic.needed_at = needed_at;
     topic.raiser.raise(INTERNAL_TOPIC_MISSING.because(cause).key(name).with("flags", flags));
 }

@@ -15,10 +15,12 @@ fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
 }
 
-/// The logs and the truncated records that were set aside. Lists the directories.
-pub(crate) fn strays(node: &Node) -> Vec<Condition> {
+/// The logs and the truncated records that were set aside. Lists the directories, and returns `None` if that fails.
+pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
-    let found = online.flat_map(|directory| directory.strays().unwrap_or_default()).map(|stray| {
+    let listings: Vec<_> = online.map(|directory| directory.strays()).collect();
+    let is_complete = listings.iter().all(Result::is_ok);
+    let found = listings.into_iter().flatten().flatten().map(|stray| {
         let kind = match stray.truncation {
             Some(Truncation::Committed) => &TRUNCATED_COMMITTED,
             Some(Truncation::Unconfirmed) => &TRUNCATED_UNCONFIRMED,
@@ -28,8 +30,13 @@ pub(crate) fn strays(node: &Node) -> Vec<Condition> {
         about(kind, &stray.partition, kind.usual_cause).path(stray.path.display())
     });
     let found: Vec<Condition> = found.collect();
+    if !is_complete {
+        // A lack of file descriptors, for example, must not clear a condition.
+        found.into_iter().for_each(|it| node.surveyed.strays.raise(it));
+        return None;
+    }
     node.surveyed.strays.set(found.iter().cloned());
-    found
+    Some(found)
 }
 
 /// The logs in use. Only a broker has them.

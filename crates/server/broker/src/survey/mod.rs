@@ -1,5 +1,5 @@
-//! Raises the conditions that follow from the node's state rather than from a failed operation: its fitness, its logs,
-//! its limits and its certificates.
+//! Raises the conditions that follow from the node's state rather than from a failed operation: its logs, its limits
+//! and its certificates.
 
 mod internal_topics;
 mod limits;
@@ -9,7 +9,7 @@ mod transactions;
 use std::time::Duration;
 
 use conditions::table::nodes::{CERTIFICATE_EXPIRING, TOKEN_KEYS_FAILING};
-use conditions::{Condition, Raiser, table};
+use conditions::{Condition, Raiser};
 
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
@@ -25,7 +25,7 @@ pub(crate) struct Survey {
     due: Duration,
     raiser: Raiser,
     transactions: OpenTransactions,
-    /// The directories' count of new strays when they last had none.
+    /// The directories' count of new strays when they were last listed.
     strays_added: Option<usize>,
 }
 
@@ -42,28 +42,18 @@ impl Survey {
             return;
         }
         self.due = now + INTERVAL;
-        fitness(node);
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(listeners(node));
         self.raiser.set(found.chain(self.transactions.conditions(node)));
         if node.broker.is_some() {
             logs(node);
         }
-        // An idle node does not list its directories.
+        // An idle node does not list its directories. `cluster health` does, and may have found a stray.
         let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();
-        if self.strays_added != Some(added) {
-            self.strays_added = strays(node).is_empty().then_some(added);
+        if self.strays_added != Some(added) || !node.surveyed.strays.is_empty() {
+            self.strays_added = strays(node).is_some().then_some(added);
         }
     }
-}
-
-/// Raises the causes for which the node is unfit.
-pub(crate) fn fitness(node: &Node) {
-    let conditions = node.fitness.problems().into_iter().filter_map(|problem| {
-        let condition = table::kind(problem.cause.name())?.because(problem.describe());
-        Some(if problem.path.is_empty() { condition } else { condition.path(&problem.path) })
-    });
-    node.surveyed.fitness.set(conditions);
 }
 
 fn listeners(node: &Node) -> impl Iterator<Item = Condition> {

@@ -29,7 +29,9 @@ impl Taken {
 
 /// Leaves a log alone until the next start, or until it is no longer compacted.
 pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn std::fmt::Display) {
-    let (raiser, name) = (compaction.logs.conditions.raiser(), log.partition());
+    // It is dropped under the lock, which the metrics also take.
+    let raiser = compaction.logs.conditions.non_blocking_raiser();
+    let name = log.partition();
     raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
     compaction.taken.lock().uncleanable.insert(name.clone(), raiser);
 }

@@ -96,8 +96,11 @@ async fn run_one(
     let (log, cleaning, stop) = (choice.log.clone(), compaction.clone(), group.token().clone());
     let replicated = replicas::query(&compaction, &choice.partition).await;
     let done = group.blocking(move || clean(&cleaning, &choice, replicated, &options, &stop)).await;
-    let done = done.unwrap_or_else(|error| {
-        choose::mark_uncleanable(&compaction, &log, &error);
+    let done = done.unwrap_or_else(|_| {
+        // A broker that stops skips the work.
+        if !group.token().is_cancelled() {
+            choose::mark_uncleanable(&compaction, &log, &"the compaction has panicked");
+        }
         Done::Uncleanable
     });
     let give_back = || compaction.taken.lock().give_back(log.partition());

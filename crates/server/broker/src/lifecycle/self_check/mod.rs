@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
 use replicas::partition::Diskless;
 use tokio::sync::Notify;
@@ -85,7 +86,8 @@ struct SelfCheck {
     stale_for: Duration,
     /// How long other nodes have had each cause.
     in_question: BTreeMap<Cause, Duration>,
-    announced: Vec<Problem>,
+    /// The log may be on the disk that hangs, so another thread writes the lines.
+    raiser: Raiser,
     /// When the clients are disconnected next, and how often that has happened.
     disconnect: Option<(Duration, u32)>,
 }
@@ -102,7 +104,7 @@ impl SelfCheck {
             stuck_for: Duration::ZERO,
             stale_for: Duration::ZERO,
             in_question: BTreeMap::new(),
-            announced: Vec::new(),
+            raiser: node.conditions.non_blocking_raiser(),
             disconnect: None,
             node,
         }
@@ -147,7 +149,7 @@ impl SelfCheck {
         }
         self.suspend_lease(&problems);
         node.fitness.publish(problems, passed, self.disks.iter().any(DiskCheck::holds_up_metadata));
-        self.announce();
+        self.raise_conditions();
         self.disconnect_clients();
         if !symptoms.is_empty() {
             self.symptom.notify_one();
@@ -191,14 +193,11 @@ impl SelfCheck {
         }
     }
 
-    /// Raises and clears the conditions. The log may be on the disk that hangs, so another thread writes it.
-    fn announce(&mut self) {
-        let problems = self.node.fitness.problems();
-        if self.announced != problems {
-            self.announced = problems;
-            let node = self.node.clone();
-            tasks::spawn_blocking(move || crate::survey::fitness(&node));
-        }
+    fn raise_conditions(&self) {
+        self.raiser.set(self.node.fitness.problems().into_iter().filter_map(|problem| {
+            let condition = table::kind(problem.cause.name())?.because(problem.describe());
+            Some(if problem.path.is_empty() { condition } else { condition.path(&problem.path) })
+        }));
     }
 
     /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged record.

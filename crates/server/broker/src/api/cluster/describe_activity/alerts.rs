@@ -25,7 +25,7 @@ pub(super) async fn tags(context: &Context) -> UnknownTags {
     let strays = tasks::blocking(move || survey::strays(&node));
     let node = context.node.clone();
     let mut found = tasks::blocking(move || survey::logs(&node)).await.unwrap_or_default();
-    found.extend(strays.await.unwrap_or_default());
+    found.extend(strays.await.ok().flatten().unwrap_or_default());
     let mut alerts = BTreeMap::new();
     for condition in &found {
         let (kind, broker_id) = (condition.kind.name, condition.subject.node.unwrap_or(NO_NODE));
