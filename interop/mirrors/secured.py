@@ -1,5 +1,6 @@
 """A source with TLS, each SASL mechanism and ACLs, and a target that checks the operator's permissions."""
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -134,8 +135,18 @@ def check_acls(source: Cluster, target: Cluster) -> Iterator[str]:
     wait_for("the removal", lambda: principals() == {"alice", "local"})
     yield "ACLs follow on request, without those of the cluster, and local ones stay"
 
+    def commands() -> list[str]:
+        described = json.loads(vltava(target, "mirrors describe old --json"))
+        return [it["command"] for it in described.get("conditions", []) if it["name"] == "mirror-sync"]
+
+    vltava(source, "acls remove --principal User:alice --operation describe --cluster")
+    wait_for("the condition", commands)
+    vltava(target, commands()[0].removeprefix("vltava "))
+    wait_for("the end of the condition", lambda: not commands())
+    yield "a missing right for ACLs raises a condition, and its command ends it"
+
     vltava(target, "acls add --principal User:ANONYMOUS --operation describe --cluster")
     expect_equal("what Describe shows", re.findall("orders|bootstrap", vltava(target, "mirrors describe old")), [])
-    for verb in ("pause", "resume", "promote", "failover", "delete", "alter"):
+    for verb in ("pause", "resume", "promote", "failover", "rejoin", "dismiss", "delete", "alter"):
         expect_in("CLUSTER_AUTHORIZATION_FAILED", vltava(target, f"mirrors {verb} old", code=1))
     yield "changes need Alter on the cluster"

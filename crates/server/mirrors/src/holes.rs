@@ -4,11 +4,11 @@
 //! The hole stays in the log as a gap, like one that compaction leaves, so followers need no truncation. Markers inside
 //! it do the work of the batches that are missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::{BatchBuilder, EndTransactionMarker};
+use batch::{BatchBuilder, Batches, EndTransactionMarker};
 use metadata::image::mirror::MirroredTopic;
 use parking_lot::Mutex;
 use replicas::partition::Mirrored;
@@ -94,10 +94,13 @@ pub(super) fn bridge(
             return fail("they may have had tombstones for keys of the copy", remedy);
         }
     }
+    // A producer that continues after the hole ends its transaction there.
+    let fetched = Batches::stored(&batches.records).map_while(Result::ok);
+    let continuing: BTreeSet<i64> = fetched.filter(|it| it.is_transactional()).map(|it| it.producer_id()).collect();
+    open.retain(|it| !continuing.contains(&it.producer_id));
     if open.len() as i64 > start - end {
-        // Without room for the markers, the log restarts. That would leave the segments of a tiered one behind.
-        let remedy = "keep the copy with `vltava mirrors failover --topics`, or delete the topic here to copy it again";
-        return if log.is_tiered() { fail("they may have ended a transaction of the copy", remedy) } else { Ok(()) };
+        // Not all of them can have ended in the hole, so later batches or deletions make room for the markers.
+        return Err(Stop::Retry(format!("waiting for the source to end its transactions after offset {start}").into()));
     }
     // The records of these transactions are deleted. Later records of one that continues get its real outcome.
     let aborts = open.iter().map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));

@@ -64,7 +64,10 @@ pub(super) fn pattern_warnings(view: &View) -> impl Iterator<Item = Str> {
 /// What a failover of these topics leaves at the source.
 pub(super) fn topic_warnings(view: &View, includes: impl Fn(&str) -> bool) -> Vec<Str> {
     let mut selected = topics(view).filter(|(name, _)| includes(name));
-    let warning = |(name, cause): (&str, &Str)| format!("no record of topic {name} has been copied: {cause}").into();
+    // The remedy that follows the colon no longer applies after a switch.
+    let warning = |(name, cause): (&str, &Str)| {
+        format!("no record of topic {name} has been copied: {}", cause.split(": ").next().unwrap_or_default()).into()
+    };
     let mut warnings: Vec<Str> = selected.by_ref().take(MAX_NAMED).map(warning).collect();
     if let more @ 1.. = selected.count() + further_topics(view) {
         warnings.push(format!("no record of {more} more topics has been copied").into());

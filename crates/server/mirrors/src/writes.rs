@@ -13,7 +13,7 @@ pub(super) struct SourceBatches {
     /// The log end offsets before and after the append.
     pub(super) from: Offset,
     pub(super) to: Offset,
-    /// The log first drops its records, and moves to this offset.
+    /// An empty log first moves to this offset.
     pub(super) restart_at: Option<Offset>,
     pub(super) log_start: Offset,
 }
@@ -50,7 +50,7 @@ fn write(
     batches: &SourceBatches,
 ) -> Result<(), StorageError> {
     let log = partition.log();
-    if let Some(offset) = batches.restart_at {
+    if let Some(offset) = batches.restart_at.filter(|_| log.size() == 0) {
         tasks::block_in_place(|| partition.restart_log(directory, offset))?;
     }
     partition.checkpoint_truncation()?;
