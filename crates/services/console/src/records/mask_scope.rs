@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
-use vltava_client::{Admin, ConfigResource, ConsumerRecord, DescribeConfigs};
+use vltava_client::{Admin, ConfigEntry, ConfigResource, ConsumerRecord, DescribeConfigs, ErrorCode};
 
 use super::dead_letter::{CONNECT_PREFIX, SHARE_PREFIX};
 use super::decode::Decoding;
@@ -128,15 +128,35 @@ impl Masker {
             return true;
         }
         let configs = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
-        let mut entries = configs.into_values().flatten().flatten();
-        let is_enabled =
-            entries.any(|it| it.name == "errors.deadletterqueue.group.enable" && it.value.as_deref() == Some("true"));
-        self.is_indirect.insert(topic.to_owned(), is_enabled);
-        is_enabled
+        let is_indirect = configs.into_values().any(|it| may_hold_dead_letters(it.map_err(|error| error.code())));
+        self.is_indirect.insert(topic.to_owned(), is_indirect);
+        is_indirect
+    }
+}
+
+/// A failed lookup must not show more than a successful one, such as for a user without DescribeConfigs.
+fn may_hold_dead_letters(configs: Result<Vec<ConfigEntry>, Option<ErrorCode>>) -> bool {
+    let is_enabled =
+        |it: &ConfigEntry| it.name == "errors.deadletterqueue.group.enable" && it.value.as_deref() == Some("true");
+    match configs {
+        Ok(entries) => entries.iter().any(is_enabled),
+        Err(code) => code != Some(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
 /// Connect's status topic has the errors of all connectors.
 fn is_connect_status(record: &ConsumerRecord) -> bool {
     record.key.as_ref().is_some_and(|key| key.starts_with(b"status-task-") || key.starts_with(b"status-connector-"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_whose_configuration_cannot_be_read_counts_as_a_dead_letter_topic() {
+        assert!(may_hold_dead_letters(Err(Some(ErrorCode::TopicAuthorizationFailed))));
+        assert!(may_hold_dead_letters(Err(None)));
+        assert!(!may_hold_dead_letters(Ok(Vec::new())));
+    }
 }
