@@ -72,6 +72,7 @@ pub(crate) struct TopicInfo {
 pub(crate) struct Metadata {
     /// Rises with every answer.
     pub(crate) version: u64,
+    pub(crate) cluster_id: Option<Arc<str>>,
     pub(crate) controller: NodeId,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) topics: BTreeMap<Arc<str>, Arc<TopicInfo>>,
@@ -95,6 +96,7 @@ impl Metadata {
         });
         Metadata {
             version: self.version + 1,
+            cluster_id: answer.cluster_id.as_ref().map(|id| id.as_str().into()),
             controller: answer.controller_id,
             nodes: nodes.collect(),
             topics: topics.collect(),

@@ -128,7 +128,14 @@ impl Fetcher {
                 continue;
             }
             let topic_id = metadata.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
-            reading.observe_topic(topic_id);
+            let is_recreated = reading.observe_topic(metadata.cluster_id.as_ref(), topic_id);
+            // The new topic may have passed the old offset already, and then no OFFSET_OUT_OF_RANGE causes a reset.
+            if is_recreated && matches!(self.config.offset_reset, OffsetReset::Earliest) {
+                tracing::warn!(%partition, offset, "the topic was recreated; reading it from its start");
+                reading.position = Position::ToReset(OffsetSpec::Earliest);
+                self.due = true;
+                continue;
+            }
             if reading.is_ahead_of(leader_epoch) {
                 // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
                 tracing::debug!(%partition, leader, leader_epoch, "the leader epoch in the metadata is older than that of the fetch position");
@@ -493,6 +500,31 @@ mod tests {
         let topic = Named { name: Some("t".into()), topic_id, partitions: vec![partition], ..Named::default() };
         let answer = MetadataResponse { brokers: vec![broker], topics: vec![topic], ..MetadataResponse::default() };
         Metadata::default().of_answer(&answer)
+    }
+
+    #[tokio::test]
+    async fn a_recreated_topic_is_read_from_its_start_but_a_copy_in_another_cluster_is_not() {
+        let at = Position::At { offset: 150, epoch: None };
+        for (offset_reset, cluster_id, expected) in [
+            (OffsetReset::Earliest, "first", Position::ToReset(OffsetSpec::Earliest)),
+            (OffsetReset::Earliest, "standby", at),
+            (OffsetReset::Latest, "first", at),
+        ] {
+            let config = Arc::new(ConsumerConfig { offset_reset, ..ConsumerConfig::new("127.0.0.1:1") });
+            let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, false);
+            let (answers, _answered) = mpsc::unbounded_channel();
+            let (events, _happened) = mpsc::unbounded_channel();
+            let mut fetcher = Fetcher::new(cluster.clone(), config, answers, events);
+            let partition = TopicPartition::new("t", 0);
+            let mut readings = Readings::from([(partition.clone(), Reading::new(at, 0))]);
+            for (cluster_id, topic_id) in [("first", 1), (cluster_id, 2)] {
+                let metadata = with_topic_id(Uuid::from_bytes([topic_id; 16]), 0);
+                cluster.learn(Metadata { cluster_id: Some(cluster_id.into()), ..metadata });
+                fetcher.due = true;
+                fetcher.fetch(&mut readings, false);
+            }
+            assert_eq!(readings[&partition].position, expected, "{offset_reset:?} in {cluster_id}");
+        }
     }
 
     #[tokio::test]

@@ -170,6 +170,10 @@ impl Consumer {
         let now = Instant::now();
         self.look_up();
         self.fetch();
+        if self.fetcher.due {
+            // The fetcher has reset a position, and nothing else would wake the consumer to look it up.
+            self.look_up();
+        }
         let retry = Fetcher::next_retry(&self.readings, now);
         let next = [latest, retry].into_iter().flatten().min().unwrap_or(now + LONG);
         if self.timer.deadline() > next || self.timer.is_elapsed() {

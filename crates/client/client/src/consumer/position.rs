@@ -7,6 +7,8 @@
 //!      └── failed ─ Resetting (earliest, latest, by time) ──▶ At
 //! ```
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, Uuid};
 
@@ -47,6 +49,8 @@ pub(super) struct Reading {
     pub(super) valid_in: LeaderEpoch,
     /// The id of the topic that the epochs belong to; zero before the first fetch.
     topic_id: Uuid,
+    /// The cluster that has the topic with that id.
+    cluster_id: Option<Arc<str>>,
     /// A later one is being asked.
     pub(super) is_in_doubt: bool,
     /// Not asked again before this time.
@@ -71,6 +75,7 @@ impl Reading {
             preferred: None,
             valid_in: NO_EPOCH,
             topic_id: Uuid::ZERO,
+            cluster_id: None,
             is_in_doubt: false,
             not_before: None,
             committed: None,
@@ -96,16 +101,24 @@ impl Reading {
         }
     }
 
-    /// Drops the epochs if the topic was deleted and created again: a new topic starts at epoch 0.
-    pub(super) fn observe_topic(&mut self, topic_id: Uuid) {
+    /// Drops the epochs if the topic has another id: a new topic starts at epoch 0.
+    ///
+    /// Returns true if the topic was recreated, so that the offset means nothing either. In another cluster, the topic
+    /// may be a mirror with the same offsets.
+    pub(super) fn observe_topic(&mut self, cluster_id: Option<&Arc<str>>, topic_id: Uuid) -> bool {
         let known = std::mem::replace(&mut self.topic_id, topic_id);
-        if known.is_zero() || known == topic_id {
-            return;
+        if known == topic_id {
+            return false;
+        }
+        let known_cluster = std::mem::replace(&mut self.cluster_id, cluster_id.cloned());
+        if known.is_zero() {
+            return false;
         }
         self.valid_in = NO_EPOCH;
         if let Position::At { epoch, .. } = &mut self.position {
             *epoch = None;
         }
+        !topic_id.is_zero() && known_cluster == self.cluster_id
     }
 
     /// True if the position comes from a later leader than this one. This leader is deposed then (KIP-320).
