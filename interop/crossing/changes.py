@@ -4,6 +4,8 @@ import random
 
 from crossing.producers import Producer
 from crossing.rig import Rig
+from crossing.servers import CommandError
+from harness.waiting import wait_for
 
 MAX_PARTITIONS = 4
 HARMLESS_CONFIGS: list[dict[str, object]] = [
@@ -56,7 +58,8 @@ def expire_tombstones(rig: Rig, chance: random.Random) -> None:
 def reassign(rig: Rig, chance: random.Random) -> None:
     """Removes a replica, which may be the leader, and adds it again. The round continues while it catches up."""
     topic = chance.choice(rig.topics)
-    [described] = rig.servers.query(f"topics describe {topic.name}")["topics"]
+    [described] = wait_for(topic.name, lambda: rig.servers.query(f"topics describe {topic.name}")["topics"],
+                           transient=(CommandError,))
     replicas = described["partitions"][0]["replicas"]
     fewer = chance.sample(replicas, len(replicas) - 1)
     rig.servers.change(f"partitions reassign {topic.name}:0={','.join(map(str, fewer))} --wait")

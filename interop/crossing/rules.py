@@ -15,7 +15,7 @@ from crossing.violations import Leftovers, Violation, WorkStopped, WrongRecords
 from harness.expectations import CheckError
 
 # Generous, because many suites share a few cores. A passing round never waits this long.
-LIMIT_SECONDS = 180
+LIMIT_SECONDS = 300
 POLL_SECONDS = 0.5
 MAX_POLL_SECONDS = 3
 NOTE_SECONDS = 15

@@ -59,7 +59,8 @@ def delete_waiting_jobs(rig: Rig, chance: random.Random) -> Mistake | None:
 
 def delete_dead_letter_topic(rig: Rig, _: random.Random) -> Mistake:
     queue = rig.reader(ShareGroup)
-    queue.deleted_letters |= queue.dead_letters()
+    queue.deleted_letters |= wait_for("the dead letters", queue.dead_letters, until=lambda _: True,
+                                      transient=(Unreadable,))
     rig.servers.change(f"topics delete {DEAD_LETTERS}", done_if="does not exist")
     return Mistake((DEAD_LETTERS, "exist"))
 

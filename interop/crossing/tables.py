@@ -38,7 +38,7 @@ CHANGES = {
     "delete-records": Change(changes.delete_records, Part.QUORUM | Part.SOURCE),
     "recreate-topic": Change(changes.recreate_topic, Part.BROKERS | Part.STORE | Part.READERS),
     "roll-brokers": Change(changes.roll_brokers, Part.BROKERS | Part.STORE),
-    "restart-readers": Change(changes.restart_readers, Part.BROKERS | Part.READERS),
+    "restart-readers": Change(changes.restart_readers, Part.BROKERS | Part.STORE | Part.READERS),
 }
 
 SLIPS: dict[str, Slip] = {

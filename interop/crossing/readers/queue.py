@@ -2,12 +2,10 @@
 
 import random
 from collections.abc import Iterator
-from contextlib import contextmanager
 
 from crossing.ledger import Entry
 from crossing.readers.base import Deliveries, Reader
 from crossing.readers.groups import member
-from crossing.topics import Topic
 from harness.server import Server
 
 DEAD_LETTERS = "dlq.queue"
@@ -61,13 +59,7 @@ class ShareGroup(Reader):
             yield f"{self.name} has unfinished jobs: {behind}"
 
     def end_round(self) -> None:
-        # With the default, an added partition must still be read from its beginning.
+        # With the default, an added partition and a recreated topic must still be read from their beginning.
         if self.starts_at_earliest:
             self.servers.change(f"configs alter --group {self.name} --delete share.auto.offset.reset")
             self.starts_at_earliest = False
-
-    @contextmanager
-    def during_recreation(self, topic: Topic) -> Iterator[None]:
-        self.servers.configure(f"--group {self.name}", {"share.auto.offset.reset": "earliest"})
-        self.starts_at_earliest = True
-        yield
