@@ -70,3 +70,17 @@ async fn report_needs_the_owner_and_is_shown_to_those_who_may_describe_it() {
     assert_eq!(names(&mut alice).await, [kind.name]);
     assert_eq!(names(&mut bob).await, [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn condition_of_a_connector_needs_describe_on_that_connector() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let kind = &table::services::COPY_UNVERIFIED;
+    let conditions = ["a", "b"].map(|name| kind.because("a cause").connector(name).describe("worker", None, 1)).into();
+    let json = serde_json::to_vec(&Report { owner: Owner::Group("g".into()), reporter: "worker".into(), conditions });
+    broker.allow("alice", Operation::Read, ResourceType::Group, "g").await;
+    broker.allow("alice", Operation::Describe, ResourceType::Group, "connect-b").await;
+    let mut alice = Client::login(broker.sasl_address(), "alice").await;
+    assert_eq!(report(&mut alice, json.unwrap()).await, ErrorCode::None);
+    let listed = list(&mut alice, &Subject::default()).await.conditions;
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it.subject.connector.as_deref())), [Some("b")]);
+}

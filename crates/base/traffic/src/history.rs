@@ -195,7 +195,8 @@ impl History {
             if series.round != self.round {
                 series.push(now, self.absent, self.doublings);
             }
-            series.round == self.round || series.points.last().is_some_and(|it| now - it.start < DAY_SECONDS)
+            series.round == self.round
+                || series.points.last().is_some_and(|it| now.saturating_sub(it.start) < DAY_SECONDS)
         });
         self.fit(now);
     }
@@ -269,6 +270,15 @@ mod tests {
         history.record(START_MS + DAY_MS, []);
         history.record(START_MS + 2 * DAY_MS, []);
         assert_eq!(history.total_bytes(), 0);
+    }
+
+    #[test]
+    fn an_idle_series_outlasts_a_clock_that_goes_back() {
+        let mut history = History::of_rates(1 << 20);
+        history.record(START_MS, [(key(0), [1.0; 3])]);
+        history.record(START_MS + 20_000, []);
+        history.record(START_MS + 10_000, []);
+        assert_eq!(history.topics_of(&key(0).0), [key(0).1]);
     }
 
     #[test]

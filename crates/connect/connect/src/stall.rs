@@ -2,12 +2,13 @@
 //!
 //! Neither raises anything while the operation works, so the record path takes no lock for them.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
 use conditions::{Condition, Conditions, Raiser};
 use runtime::Clock;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// A request to Kafka that takes longer is stalled. A change of the leader takes less.
 pub(crate) const KAFKA_PATIENCE: Duration = Duration::from_secs(7);
@@ -28,6 +29,27 @@ pub(crate) async fn watch<T>(
     let raiser = conditions.raiser();
     raiser.raise_now(condition().since(ms_before_now(patience)));
     work.await
+}
+
+/// Runs beside a call that may wait for data without a limit. Holds a condition while the call has not been idle for
+/// `patience`.
+pub(crate) async fn watch_unless_idle(
+    conditions: &Conditions,
+    patience: Duration,
+    condition: impl Fn() -> Condition,
+    was_idle: impl Fn() -> bool,
+) -> Infallible {
+    let mut idle_at = Instant::now();
+    let mut raiser = None;
+    loop {
+        sleep(patience / 4).await;
+        if was_idle() {
+            idle_at = Instant::now();
+            raiser = None;
+        } else if raiser.is_none() && idle_at.elapsed() >= patience {
+            raiser.insert(conditions.raiser()).raise_now(condition().since(ms_before_now(idle_at.elapsed())));
+        }
+    }
 }
 
 /// The failures of one operation since its last success. Dropping it clears the condition.
@@ -99,11 +121,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn call_that_waits_for_data_is_not_stalled_but_one_that_hangs_is() {
+        let conditions = new_conditions("http://worker");
+        let is_idle = std::cell::Cell::new(true);
+        let steps = async {
+            for (idle, expected) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
+                is_idle.set(idle);
+                sleep(KAFKA_PATIENCE * 2).await;
+                assert_eq!(conditions.list().conditions.len(), expected);
+            }
+        };
+        tokio::select! {
+            () = steps => {}
+            never = watch_unless_idle(&conditions, KAFKA_PATIENCE, stalled, || is_idle.get()) => match never {},
+        }
+        assert_eq!(conditions.count(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn slow_call_holds_the_condition_until_it_returns() {
         let conditions = new_conditions("http://worker");
         for (time, expected) in [(KAFKA_PATIENCE / 2, 0), (KAFKA_PATIENCE * 2, 1)] {
             let work = async {
-                tokio::time::sleep(time).await;
+                sleep(time).await;
                 conditions.list().conditions.len()
             };
             assert_eq!(watch(&conditions, KAFKA_PATIENCE, stalled, work).await, expected);

@@ -103,8 +103,11 @@ impl TaskHost for Host {
 
     async fn interrupted(&self) {
         match &self.services {
-            // An error means that the worker has dropped the task, which interrupts it too.
-            Services::Source { interrupt, .. } => drop(interrupt.clone().wait_for(|is_set| *is_set).await),
+            Services::Source { interrupt, .. } => {
+                self.control.monitor.has_waited.store(true, Ordering::Relaxed);
+                // An error means that the worker has dropped the task, which interrupts it too.
+                let _ = interrupt.clone().wait_for(|is_set| *is_set).await;
+            }
             Services::Sink { .. } => self.control.stopped().await,
         }
     }

@@ -1,12 +1,14 @@
 //! The conditions of one task, and the differences that it has reported and not stored yet.
 
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conditions::table::services::TASK_STALLED;
 use conditions::{Condition, Conditions, Kind};
 use connect_api::Result;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{TaskEnvironment, TaskSpec};
 use crate::offsets::differences::{Differences, Updates};
@@ -14,6 +16,8 @@ use crate::stall::{self, Stall};
 
 /// A plug-in's call that takes longer is stalled. An upload or a bulk request may take many seconds.
 pub(super) const PLUGIN_PATIENCE: Duration = Duration::from_secs(30);
+/// The same for a source's `poll`, which may make many requests, such as one for each group of a cluster.
+const POLL_PATIENCE: Duration = Duration::from_secs(60);
 /// The shortest time between two writes of differences that no commit waits for.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,6 +27,8 @@ pub(super) struct Monitor {
     pub task: u32,
     /// Where the record is that has failed the task. It has none of the record's content.
     pub bad_record: Mutex<Option<String>>,
+    /// A source has begun to wait for its interruption since the last check.
+    pub has_waited: AtomicBool,
     differences: Differences,
     updates: Mutex<Updates>,
     updated: Notify,
@@ -37,6 +43,7 @@ impl Monitor {
             connector: spec.connector.clone(),
             task: spec.task,
             bad_record: Mutex::default(),
+            has_waited: AtomicBool::new(false),
             differences: Differences::of(&environment.offsets, &spec.connector),
             updates: Mutex::default(),
             updated: Notify::new(),
@@ -57,6 +64,14 @@ impl Monitor {
         work: impl Future<Output = T>,
     ) -> impl Future<Output = T> {
         stall::watch(&self.conditions, patience, move || self.condition(&TASK_STALLED, cause), work)
+    }
+
+    /// Runs beside a source's `poll`. An idle source waits for `interrupt`, so a call that does not is working or hangs.
+    pub async fn watch_poll(&self, interrupt: &watch::Sender<bool>) -> Infallible {
+        // The task's host has one receiver, and each wait has another.
+        let was_idle = || self.has_waited.swap(false, Ordering::Relaxed) || interrupt.receiver_count() > 1;
+        let condition = || self.condition(&TASK_STALLED, "a poll of the other system does not return");
+        stall::watch_unless_idle(&self.conditions, POLL_PATIENCE, condition, was_idle).await
     }
 
     /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.

@@ -169,6 +169,7 @@ impl Source {
         let mut attempts = Attempts::default();
         let (control, errors) = (self.control.clone(), self.errors.clone());
         let mut recovery_time = None;
+        let interrupt = self.interrupt.clone();
         loop {
             self.pass_notices().await?;
             let target = self.control.target();
@@ -195,6 +196,7 @@ impl Source {
                 biased;
                 polled = self.poll(target) => polled,
                 never = recovery => never,
+                never = control.monitor.watch_poll(&interrupt) => match never {},
             };
             let batch = match polled {
                 Err(error) if error.kind == ErrorKind::Retriable => {

@@ -147,8 +147,8 @@ struct CheckpointTask {
     syncs: Syncs,
     /// The upstream and downstream offsets of the last checkpoint of each group and partition.
     emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
-    /// The first offsets of the last round that no run covers.
     translating: connect_api::Retrying,
+    /// The first offsets of the last round that no run covers.
     untranslated: Vec<String>,
     due: Instant,
 }

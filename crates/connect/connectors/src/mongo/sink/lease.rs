@@ -106,7 +106,14 @@ impl Lease {
         Error::retriable(format!("{EXPIRED} before a write reached MongoDB"))
     }
 
-    /// Call it after the server's response to a command.
+    /// Call it when the server has responded, also with an error. A command that has ended within the term was not late.
+    pub(super) fn responded(&mut self) {
+        if self.age() < TERM {
+            self.in_doubt.clear();
+        }
+    }
+
+    /// Call it when the task has handled the response to a command.
     pub(super) async fn finish(&mut self, records: &[SinkRecord]) -> Result<()> {
         if self.age() < TERM {
             self.term = TERM;
@@ -131,5 +138,34 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.release();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use connect_api::TopicPartition;
+    use connect_api::testing::TestHost;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_command_without_a_response_within_the_term_is_reported() {
+        for (response_time, expected) in [(Some(TERM / 2), 0), (Some(TERM * 2), 1), (None, 1)] {
+            let config = Config::default();
+            let mut lease = Lease {
+                host: Arc::new(TestHost::default()),
+                config: config.clone(),
+                start: Some((Instant::now(), None)),
+                term: TERM,
+                is_enforced: None,
+                in_doubt: [(TopicPartition::new("t", 0), CommittedOffset::new(0))].into(),
+            };
+            if let Some(time) = response_time {
+                tokio::time::advance(time).await;
+                lease.responded();
+            }
+            drop(lease);
+            assert_eq!(config.warnings().messages().len(), expected);
+        }
     }
 }

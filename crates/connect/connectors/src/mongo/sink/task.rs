@@ -178,7 +178,12 @@ impl WriteTask {
         command.append(CString::try_from(list).map_err(Error::failed)?, &statements);
         let is_about_record =
             |code: i32| DOCUMENT_CODES.contains(&code) && (code != INVALID_NAMESPACE || first.route.is_mapped());
-        let response = match self.client.command(database, command, self.session.as_mut()).await {
+        let response = self.client.command(database, command, self.session.as_mut()).await;
+        // Only an error of the server has a code.
+        if !response.as_ref().is_err_and(|error| client::code(error) == 0) {
+            self.lease.responded();
+        }
+        let response = match response {
             Err(error) if is_about_record(client::code(&error)) && !OPTION_CODES.contains(&client::code(&error)) => {
                 self.limit = count.div_ceil(2);
                 return Ok((count == 1).then(|| (client::code(&error), failure(error))));

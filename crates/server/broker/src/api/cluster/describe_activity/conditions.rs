@@ -86,7 +86,16 @@ fn may_see(context: &Context, active: &Active) -> bool {
         Some(Owner::Topic(name)) => Some(Resource::topic(name)),
         None => active.subject.needs_cluster().then_some(Resource::CLUSTER),
     };
-    let Subject { topic, group, .. } = &active.subject;
+    let Subject { topic, group, connector, .. } = &active.subject;
+    if connector.as_ref().is_some_and(|name| !may_describe_connector(context, name)) {
+        return false;
+    }
     let resources = [scope, topic.as_deref().map(Resource::topic), group.as_deref().map(Resource::group)];
     resources.into_iter().flatten().all(|resource| context.would_allow(Operation::Describe, resource))
+}
+
+/// The rule of Connect's REST API. A cause can name the connector's tables.
+fn may_describe_connector(context: &Context, name: &str) -> bool {
+    context.would_allow(Operation::Describe, Resource::group(&format!("connect-{name}")))
+        || context.would_allow(Operation::Alter, Resource::CLUSTER)
 }
