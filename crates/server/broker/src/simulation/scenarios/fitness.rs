@@ -63,9 +63,7 @@ fn leader_with_a_hung_disk_steps_aside_and_returns() {
         assert_eq!((world.leadership(), world.causes(A)), ((B, epoch + 1, 2), vec![Cause::HungDisk]), "{blocked:?}");
         assert!(world.machine(A).node().unwrap().fitness.misleads_clients());
         world.write(B, "after");
-        if matches!(blocked, Blocked::DiskThreads) {
-            assert!(world.conditions(A).contains(&"hung-disk".to_owned()));
-        }
+        assert!(world.conditions(A).contains(&"hung-disk".to_owned()));
         // The disk works again, and the node waits before it returns.
         world.run_for(9_000);
         assert_eq!(world.leadership(), (B, epoch + 1, 2), "{blocked:?}");
