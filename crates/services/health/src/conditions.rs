@@ -15,6 +15,8 @@ use crate::finding::Finding;
 
 /// A broker that does not respond delays a description or a report for this long.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// These come first, because they cause the other conditions of the store, whose remedies would only hide them.
+const STORE_CAUSES: [&str; 4] = ["store-wrong-url", "store-foreign", "store-taken", "store-lost"];
 
 /// Makes a request include the conditions whose subject has the fields of `filter`.
 pub fn request(mut request: DescribeActivityRequest, filter: &Subject) -> DescribeActivityRequest {
@@ -114,6 +116,7 @@ pub fn without_duplicates(findings: Vec<Finding>) -> Vec<Finding> {
             None => checks.push(finding),
         }
     }
+    checks.sort_by_key(|it| !STORE_CAUSES.contains(&it.check));
     checks
 }
 
@@ -172,5 +175,22 @@ fn encode(mut report: Report) -> Vec<u8> {
             return json;
         }
         report.conditions.truncate(report.conditions.len() / 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cause_precedes_its_symptoms_and_duplicates_are_merged() {
+        let raised = |name| table::kind(name).unwrap().because("a cause").describe("broker 1", Some(1), 7);
+        let conditions = ["controller-failing", "diskless-backlog", "hung-disk", "store-lost"].map(raised).into();
+        let mut all = vec![Finding::error("no-quorum", ""), Finding::error("hung-disk", "").nodes([1])];
+        all.extend(findings(Listing { conditions, unlisted: Vec::new() }));
+        let found: Vec<_> = without_duplicates(all).iter().map(|it| (it.check, it.since_ms())).collect();
+        let expected =
+            [("store-lost", Some(7)), ("no-quorum", None), ("hung-disk", Some(7)), ("diskless-backlog", Some(7))];
+        assert_eq!(found, expected);
     }
 }
