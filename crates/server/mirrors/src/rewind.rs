@@ -10,6 +10,10 @@ use types::{NO_NODE, Offset};
 
 use super::rejoin::DISCARDED_ENDS;
 
+/// A file in the copy that starts with a split transaction. `vltava log resend` leaves out that copy's other records,
+/// because the cluster still has them.
+const SPLIT: &str = "vltava-split-transaction";
+
 /// Has this replica still to truncate or to save records for the current failback?
 pub(super) fn awaits_rewind(partition: &Partition) -> bool {
     Mirrored::of(partition).with(|state| state.awaits_rewind(partition.number())) == Some(true)
@@ -57,14 +61,14 @@ fn save_and_truncate(
     target: Offset,
 ) -> Result<bool, StorageError> {
     if partition.log_end() > common_end {
-        if !save_from(partition, directory, common_end)? {
+        if !save_from(partition, directory, common_end, common_end)? {
             return Ok(false);
         }
         truncate_for_failback(partition, directory, common_end)?;
     }
     // These transactions have lost their markers, and the new source has aborted them.
     let cut = partition.log().active_producers()?.into_iter().filter_map(|it| it.transaction_start).min();
-    let is_saved = save_from(partition, directory, cut.unwrap_or(common_end))?;
+    let is_saved = save_from(partition, directory, cut.unwrap_or(common_end), common_end)?;
     if is_saved && target < common_end {
         if partition.log_start() < partition.log_end() {
             // The source has these records too, so an incomplete copy is enough.
@@ -76,7 +80,12 @@ fn save_and_truncate(
 }
 
 /// Returns false if the copy is incomplete.
-fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offset) -> Result<bool, StorageError> {
+fn save_from(
+    partition: &Partition,
+    directory: &Arc<LogDirectory>,
+    offset: Offset,
+    common_end: Offset,
+) -> Result<bool, StorageError> {
     let from = offset.max(partition.log_start());
     let log_end = partition.log_end();
     if from < log_end {
@@ -85,6 +94,13 @@ fn save_from(partition: &Partition, directory: &Arc<LogDirectory>, offset: Offse
             tracing::error!(%partition, copy = %copy.display(), omitted_bytes,
                 "cannot save the records that a failback would truncate: delete the incomplete copy, then free disk \
                  space and run `vltava mirrors resume`, or raise vltava.log.truncated.max.bytes and restart the broker");
+            return Ok(false);
+        }
+        if from < common_end
+            && let Err(error) = directory.disk().write_durably(&copy.join(SPLIT), b"")
+        {
+            tracing::error!(%partition, copy = %copy.display(), %error,
+                "cannot complete the copy of a split transaction; `vltava mirrors resume` tries again");
             return Ok(false);
         }
         tracing::warn!(%partition, from, log_end, copy = %copy.display(),

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use testkit::{BrokerProcess, eventually};
+use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
 use super::{LOOK_INTERVAL, Operator, VLTAVA, start_node};
 
@@ -182,6 +183,38 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
         assert_eq!((output.status.success(), &report["records"]), (succeeds, &records.into()), "{report}");
     }
     assert_eq!(last_record(), original);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn copies_of_a_split_transaction_can_be_sent_and_deleted_one_at_a_time() {
+    let pair = Pair::start().await;
+    pair.create("");
+    let config = ProducerConfig::new(pair.source_node.address().to_string()).transactional_id(Some("t".to_owned()));
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to("a.b").value("first")).await.unwrap().await.unwrap();
+    pair.source.run("echo plain | vltava produce a.b");
+    pair.until_copied("a.b", "1\nfirst\nplain\n").await;
+    pair.target.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
+    producer.send(ProducerRecord::to("a.b").value("second")).await.unwrap().await.unwrap();
+    producer.commit_transaction().await.unwrap();
+    let committed = || pair.source.run("vltava consume a.b -X isolation.level=read_committed");
+    eventually("the marker is written", async || committed().ends_with("second\n")).await;
+    let file = pair.target_node.configuration().with_file_name("client.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\n", pair.target_node.address())).unwrap();
+    pair.source.run(&format!("vltava mirrors create back --source {} --truncate", file.display()));
+    pair.source.run("vltava mirrors promote back --idle 0");
+
+    let directories = std::fs::read_dir(pair.source_node.data()).unwrap().map(|it| it.unwrap().path());
+    let mut copies: Vec<_> = directories.filter(|it| it.to_string_lossy().ends_with("-stray")).collect();
+    // The copy with the marker is deleted first.
+    copies.sort_by_key(|it| it.join("vltava-split-transaction").exists());
+    assert_eq!(copies.len(), 2, "{copies:?}");
+    for copy in copies {
+        pair.source.run(&format!("vltava log resend {0} && rm -r {0}", copy.display()));
+    }
+    assert_eq!(committed(), "1\nplain\nfirst\nsecond\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -1,7 +1,8 @@
 //! `vltava log resend PATH…`: produces the records that a broker saved before a truncation.
 //!
 //! A failback saves the end of a log. If the failover split a transaction, it also saves a second copy from that
-//! transaction's start. The cluster still has that copy's other records, and the first copy has the marker.
+//! transaction's start. The cluster still has that copy's other records, and the first copy has the marker. So the two
+//! are always sent together.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,8 @@ use super::files;
 /// The notes of copies whose records may be lost. The cluster has fetched those of other copies again.
 const NOTES: [&str; 3] =
     ["vltava-truncated-committed", "vltava-truncated-after-outage", "vltava-truncated-unconfirmed"];
+/// A file in the copy that starts with a split transaction. Earlier releases wrote none.
+const SPLIT: &str = "vltava-split-transaction";
 /// A file in a copy: for each destination topic, the offset before which its records are sent.
 const PROGRESS: &str = "vltava-resent";
 /// The progress is stored after this many records, so a rerun after a failure repeats no more.
@@ -68,6 +71,8 @@ struct Saved {
     /// By producer: the offsets of its markers, and whether each commits.
     markers: BTreeMap<i64, Vec<(Offset, bool)>>,
     has_open_transaction: bool,
+    /// It has the file [`SPLIT`].
+    is_split: bool,
 }
 
 #[derive(Default)]
@@ -111,18 +116,61 @@ fn corrupt(reason: impl std::fmt::Display) -> Failure {
     ))
 }
 
+/// What the broker has written about a copy.
+struct Note {
+    from: Offset,
+    end: Offset,
+    omitted_bytes: i64,
+}
+
+impl Note {
+    /// `None` for another kind of directory.
+    fn read(directory: &Path) -> Result<Option<Note>, Failure> {
+        let Some(file) = NOTES.iter().map(|name| directory.join(name)).find(|it| it.exists()) else { return Ok(None) };
+        let note = pairs::properties(&file)?;
+        let number = |key: &str| value(&note, key).and_then(|it| it.parse::<i64>().ok()).unwrap_or(-1);
+        let omitted_bytes = number("omitted.bytes");
+        Ok(Some(Note { from: number("truncated.to"), end: number("log.end.offset"), omitted_bytes }))
+    }
+}
+
+/// The copies of the same partition beside this directory that end at its start, or start at its end.
+fn adjacent_copies(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let partition_of = |path: &Path| Some(path.file_name()?.to_str()?.rsplit_once('.')?.0.to_owned());
+    let (Some(own), Some(parent)) = (Note::read(directory)?, directory.parent()) else { return Ok(Vec::new()) };
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(parent)? {
+        let path = entry?.path();
+        if partition_of(&path) == partition_of(directory)
+            && Note::read(&path)?.is_some_and(|it| it.omitted_bytes <= 0 && (it.end == own.from || it.from == own.end))
+        {
+            found.push(path);
+        }
+    }
+    Ok(found)
+}
+
+/// The segment files below these paths, by directory.
+fn segments_in(paths: &[PathBuf]) -> Result<BTreeMap<PathBuf, Vec<PathBuf>>, Failure> {
+    let mut directories: BTreeMap<PathBuf, Vec<PathBuf>> = BTreeMap::new();
+    for (file, _) in files::find(paths)?.into_iter().filter(|it| it.1 == FileKind::Log) {
+        let file = file.canonicalize()?;
+        let segments = directories.entry(file.parent().map(Path::to_owned).unwrap_or_default()).or_default();
+        segments.extend((!segments.contains(&file)).then_some(file));
+    }
+    Ok(directories)
+}
+
 impl Saved {
     /// `None` for another kind of directory.
     fn open(path: PathBuf, segments: Vec<PathBuf>) -> Result<Option<Saved>, Failure> {
-        let Some(note) = NOTES.iter().map(|name| path.join(name)).find(|it| it.exists()) else { return Ok(None) };
-        let note = pairs::properties(&note)?;
-        let number = |key: &str| value(&note, key).and_then(|it| it.parse::<i64>().ok()).unwrap_or(-1);
+        let Some(note) = Note::read(&path)? else { return Ok(None) };
         let name = path.file_name().and_then(|it| it.to_str()?.rsplit_once('.')?.0.rsplit_once('-'));
         let Some((topic, Ok(partition))) = name.map(|(topic, number)| (topic.to_owned(), number.parse())) else {
             return Err(Failure::new("the directory must keep its name, TOPIC-PARTITION.ID-stray"));
         };
-        if number("omitted.bytes") > 0 {
-            terminal::warn(&format!("{} lacks its last {} bytes", path.display(), number("omitted.bytes")));
+        if note.omitted_bytes > 0 {
+            terminal::warn(&format!("{} lacks its last {} bytes", path.display(), note.omitted_bytes));
         }
         let mut markers: BTreeMap<i64, Vec<(Offset, bool)>> = BTreeMap::new();
         let mut is_open = BTreeMap::new();
@@ -138,8 +186,9 @@ impl Saved {
             }
         }
         let has_open_transaction = is_open.into_values().any(|it| it);
-        let (from, end) = (number("truncated.to"), number("log.end.offset"));
-        Ok(Some(Saved { path, topic, partition, segments, from, end, markers, has_open_transaction }))
+        let is_split = path.join(SPLIT).exists();
+        let Note { from, end, .. } = note;
+        Ok(Some(Saved { path, topic, partition, segments, from, end, markers, has_open_transaction, is_split }))
     }
 
     /// Whether the producer's first marker at or after this offset commits.
@@ -151,13 +200,22 @@ impl Saved {
     /// Whether a batch is lost and committed. `None` if its transaction has no marker. `rest` continues a split one.
     fn is_due(&self, header: &Header, rest: Option<&Saved>) -> Option<bool> {
         let own = self.outcome(header.producer_id(), header.base_offset());
-        match rest {
-            _ if header.is_control() => Some(false),
-            None if header.is_transactional() => own,
-            None => Some(true),
-            Some(rest) if header.is_transactional() && own.is_none() => rest.outcome(header.producer_id(), 0),
-            Some(_) => Some(false),
+        if header.is_control() {
+            Some(false)
+        } else if !self.is_split && rest.is_none() {
+            if header.is_transactional() { own } else { Some(true) }
+        } else if header.is_transactional() && own.is_none() {
+            rest?.outcome(header.producer_id(), 0)
+        } else {
+            // The cluster still has it.
+            Some(false)
         }
+    }
+
+    /// Whether `other` has the end of a transaction that this copy leaves open.
+    fn is_continued_by(&self, other: &Saved) -> bool {
+        self.has_open_transaction
+            && (&other.topic, other.partition, other.from) == (&self.topic, self.partition, self.end)
     }
 
     fn progress(&self) -> Result<pairs::Pairs, Failure> {
@@ -187,11 +245,12 @@ impl Resend {
 
     /// In the order of their partitions and offsets.
     fn find(&self, report: &mut Report) -> Result<Vec<Saved>, Failure> {
-        let mut directories: BTreeMap<PathBuf, Vec<PathBuf>> = BTreeMap::new();
-        for (file, _) in files::find(&self.paths)?.into_iter().filter(|it| it.1 == FileKind::Log) {
-            let file = file.canonicalize()?;
-            let segments = directories.entry(file.parent().map(Path::to_owned).unwrap_or_default()).or_default();
-            segments.extend((!segments.contains(&file)).then_some(file));
+        let named = segments_in(&self.paths)?;
+        let mut directories = named.clone();
+        for directory in named.keys() {
+            for path in adjacent_copies(directory)?.into_iter().filter(|it| !named.contains_key(it)) {
+                directories.extend(segments_in(&[path])?);
+            }
         }
         let mut copies = Vec::new();
         for (path, mut segments) in directories {
@@ -205,6 +264,13 @@ impl Resend {
                 Err(error) => return Err(error.about(path.display().to_string())),
             }
         }
+        let is_named = |copy: &&Saved| named.contains_key(&copy.path);
+        let is_wanted = |copy: &&Saved| {
+            is_named(copy)
+                || copies.iter().filter(is_named).any(|it| it.is_continued_by(copy) || copy.is_continued_by(it))
+        };
+        let wanted: Vec<PathBuf> = copies.iter().filter(is_wanted).map(|it| it.path.clone()).collect();
+        copies.retain(|it| wanted.contains(&it.path));
         copies.sort_by(|a, b| (&a.topic, a.partition, a.from).cmp(&(&b.topic, b.partition, b.from)));
         report.set("executed", !self.dry_run);
         Ok(copies)
@@ -227,8 +293,7 @@ impl Resend {
         let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "COPY"]);
         let (mut rows, mut total) = (Vec::new(), 0);
         for copy in copies {
-            let continues = |it: &&Saved| (&it.topic, it.partition, it.from) == (&copy.topic, copy.partition, copy.end);
-            let rest = copies.iter().find(continues).filter(|_| copy.has_open_transaction);
+            let rest = copies.iter().find(|it| copy.is_continued_by(it));
             let mut counts = Counts::default();
             let path = copy.path.display().to_string();
             if let Err(error) = self.send(&admin, &producer, copy, rest, &mut counts).await {
@@ -345,6 +410,7 @@ mod tests {
             end: 0,
             markers: by_producer,
             has_open_transaction: false,
+            is_split: false,
         }
     }
 
