@@ -178,6 +178,11 @@ impl Mirrors {
                 update.configs.push(super::configs::config("diskless.enable", None));
                 "nothing"
             }
+            1.. if is_diskless => {
+                return Err(format!(
+                    "it exists here as a diskless topic, and has {excess} records that the source lacks: save them, then {REMEDY}"
+                ));
+            }
             _ if is_diskless => {
                 return Err(format!("it exists here as a diskless topic: {REMEDY}"));
             }
