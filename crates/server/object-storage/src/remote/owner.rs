@@ -17,7 +17,7 @@ use metadata::image::StoreClaim;
 use metadata::{Answer, Command};
 use parking_lot::Mutex;
 use replicas::live_config::is_enabled;
-use store::{ErrorKind, Store, StoreError};
+use store::{ErrorKind, Store, StoreError, StoreProvider};
 use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, Segment};
 use tokio::time::Instant;
 use types::ErrorCode;
@@ -254,15 +254,30 @@ impl Remote {
                 Err(RemoteError::WrongStore(_)) => Err(lost),
                 checked => checked.map(|()| Owner::new(&self.cluster_id, latest)),
             },
-            // After a restart, the same bucket on the same server is empty, and the disks have every record. An empty
-            // directory proves nothing, because it may be a mount point.
-            (Some(claim), None) if claim.endpoint == self.store.endpoint() && !claim.url.starts_with("file:") => {
+            // After a restart, the same bucket is empty, and the disks have every record.
+            (Some(claim), None) if self.may_refill(claim) => {
                 tracing::warn!("the object store was emptied; the disks have all records, so they are uploaded again");
                 let owner = Owner::new(&self.cluster_id, latest.max(claim.incarnation) + 1);
                 Ok(Owner { is_claimed: true, accepts_loss: true, ..owner })
             }
             (Some(_), _) => Err(lost),
         }
+    }
+
+    /// Is this certainly the claim's bucket on the same server, and have the disks had every record?
+    fn may_refill(&self, claim: &StoreClaim) -> bool {
+        let Some(config) = &self.config else { return false };
+        let is_server_implicit = config.options.keys().any(|it| it.contains("endpoint") || it.contains("base_url"))
+            || match config.provider {
+                // The account selects the server.
+                StoreProvider::Azure => true,
+                StoreProvider::File => false,
+                _ => config.uses_environment && config.endpoint.is_none(),
+            };
+        // An empty directory proves nothing, because it may be a mount point.
+        let is_same = !is_server_implicit && claim.endpoint == self.store.endpoint() && !claim.url.starts_with("file:");
+        // A restored cluster starts with empty disks and an empty catalog.
+        is_same && crate::wal::first_own_producer_id(&self.logs.cluster.image()) == 0
     }
 
     /// A remote segment that may be the only copy of records which were not deleted.

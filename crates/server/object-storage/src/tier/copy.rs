@@ -14,8 +14,11 @@ use crate::remote::RemoteError;
 
 /// Limits the uploads to a store that keeps losing them.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
 /// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
-const MAX_TIME_IN_WAL: Duration = Duration::from_secs(3_600);
+fn max_time_in_wal() -> Duration {
+    Duration::from_secs(if tasks::is_simulated() { 90 } else { 3_600 })
+}
 
 impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
@@ -67,7 +70,7 @@ impl Leader<'_> {
         if Diskless::of(self.partition).is_on() && self.partition.log_end() > base {
             self.in_wal_since.get_or_insert((base, tasks::now()));
         }
-        if self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + MAX_TIME_IN_WAL) {
+        if self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + max_time_in_wal()) {
             self.remote.blocking(move || log.roll().map(drop)).await?;
         }
         Ok(false)

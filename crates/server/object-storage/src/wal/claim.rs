@@ -3,12 +3,15 @@
 //! The claim starts a new incarnation. The running brokers find it within seconds, record it in the metadata log, and
 //! upload again what their disks hold.
 
+use metadata::controller::RESTORED_EPOCH_STEP;
 use store::{Store, StoreError};
+use tiering::wal::Section;
 use tiering::{Lineage, Owner};
 use types::Uuid;
 
-use super::objects::{self, KEEP};
+use super::objects::{self, KEEP, MAX_REQUESTS_IN_FLIGHT};
 use super::takeover::{self, Owners, TAKEOVER_WAIT};
+use crate::remote::incarnations;
 
 /// The owner while the previous one is being stopped.
 const NO_CLUSTER: &str = "(an unfinished claim)";
@@ -61,7 +64,7 @@ pub enum ClaimError {
     Empty(String),
     /// Records were produced to another cluster.
     #[error(
-        "a restored cluster has tiered {0} segments with records of its own; add --accept-loss to set them aside, or \
+        "a restored cluster has written {0} objects with records of its own; add --accept-loss to set them aside, or \
          keep that cluster and stop this one"
     )]
     Diverged(usize),
@@ -70,6 +73,18 @@ pub enum ClaimError {
 impl Claim {
     /// Makes the claim.
     pub async fn run(&self, store: &Store) -> Result<Claimed, ClaimError> {
+        // A number that is too low would abandon the cluster's own objects, or those of its ancestors.
+        let mut claim = self.clone();
+        for number in incarnations(store).await?.into_iter().filter(|it| *it > self.incarnation) {
+            let id = takeover::read_lineage(store, number).await?.and_then(|it| it.cluster_id);
+            if id.as_ref() == Some(&self.cluster_id) {
+                claim.incarnation = number;
+            }
+        }
+        claim.take(store).await
+    }
+
+    async fn take(&self, store: &Store) -> Result<Claimed, ClaimError> {
         let owners = Owners::read(store).await?;
         let lineage = takeover::read_lineage(store, self.incarnation).await?;
         let lineage = lineage.filter(|it| !it.names_other_than(&self.cluster_id));
@@ -84,7 +99,8 @@ impl Claim {
             }
         }
         let incarnation = owners.as_ref().map_or(0, |it| it.highest).max(self.incarnation).saturating_add(1);
-        let abandoned = self.later_incarnations(store, incarnation).await?;
+        let mut abandoned = incarnations(store).await?;
+        abandoned.retain(|it| (self.incarnation + 1..incarnation).contains(it));
         if !self.accept_loss {
             self.check_complete(store, lineage.is_some(), &abandoned).await?;
         }
@@ -104,28 +120,15 @@ impl Claim {
         Ok(Claimed { incarnation, abandoned })
     }
 
-    /// Those that followed this cluster's, without its own earlier claims.
-    async fn later_incarnations(&self, store: &Store, end: u64) -> Result<Vec<u64>, StoreError> {
-        let mut found = Vec::new();
-        for number in crate::remote::incarnations(store).await? {
-            if number <= self.incarnation || number >= end {
-                continue;
-            }
-            let id = takeover::read_lineage(store, number).await?.and_then(|it| it.cluster_id);
-            found.extend((id.as_ref() != Some(&self.cluster_id)).then_some(number));
-        }
-        Ok(found)
-    }
-
     async fn check_complete(&self, store: &Store, has_lineage: bool, abandoned: &[u64]) -> Result<(), ClaimError> {
         if !has_lineage {
             return Err(ClaimError::Empty(store.url().to_owned()));
         }
-        let mut segments = 0;
+        let mut count = 0;
         for number in abandoned {
-            segments += takeover::own_segments(store, *number).await?.len();
+            count += takeover::own_segments(store, *number).await?.len() + own_wal_objects(store, *number).await?;
         }
-        if segments > 0 { Err(ClaimError::Diverged(segments)) } else { Ok(()) }
+        if count > 0 { Err(ClaimError::Diverged(count)) } else { Ok(()) }
     }
 
     /// A restore reads the groups' offsets of the last incarnation, whose brokers may not have written all of them yet.
@@ -142,6 +145,18 @@ impl Claim {
         }
         Ok(())
     }
+}
+
+/// The number of an incarnation's WAL objects with records that were produced since its restore.
+async fn own_wal_objects(store: &Store, incarnation: u64) -> Result<usize, StoreError> {
+    let is_own = |it: &Section| it.batch_epoch / RESTORED_EPOCH_STEP == it.leader_epoch / RESTORED_EPOCH_STEP;
+    let mut count = 0;
+    for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
+        for directory in objects::read_directories(store, some).await {
+            count += usize::from(objects::if_readable(directory)?.is_some_and(|it| it.sections.iter().any(is_own)));
+        }
+    }
+    Ok(count)
 }
 
 /// The id of the cluster that owns a store, if any.

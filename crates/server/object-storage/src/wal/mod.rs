@@ -310,6 +310,6 @@ fn is_tiered(image: &ClusterImage, key: Key) -> bool {
 }
 
 /// The first producer id since the last restore; 0 if there was none.
-fn first_own_producer_id(image: &ClusterImage) -> i64 {
+pub(crate) fn first_own_producer_id(image: &ClusterImage) -> i64 {
     image.next_producer_id() / RESTORED_PRODUCER_IDS * RESTORED_PRODUCER_IDS
 }

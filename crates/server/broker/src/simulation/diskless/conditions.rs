@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use types::ErrorCode;
 use wire::DeleteTopicsRequest;
 
-use super::DISKLESS;
 use super::replication::diskless;
+use super::{DISKLESS, with_store};
 use crate::simulation::clients::{admin, produce};
-use crate::simulation::scenarios::{A, B, C, TOPIC, batch};
+use crate::simulation::scenarios::{A, B, C, TOPIC, batch, cluster, shape};
 use crate::simulation::world::World;
 
 thread_local! {
@@ -162,4 +162,20 @@ fn records_of_a_deleted_topic_leave_the_bucket_although_a_slow_topic_shares_thei
     assert!(world.bucket.objects().values().any(|it| has(it, b"personal") && has(it, b"beat")));
     world.delete_diskless_topic();
     world.wait_for("the records stay", 20_000, |it| !it.bucket.objects().values().any(|it| has(it, b"personal")));
+}
+
+#[test]
+fn records_leave_the_wal_although_their_segment_is_not_due() {
+    let configs = &[("diskless.enable", "true"), ("segment.ms", "604800000"), ("local.retention.ms", "-2")];
+    let mut world = cluster(&with_store(shape(1)), &[A], configs);
+    world.write(A, "slow");
+    world.wait_for("the object stays", 120_000, |it| it.wal_objects().is_empty());
+}
+
+#[test]
+fn catalog_that_needs_more_brokers_is_named() {
+    let mut shape = with_store(shape(1));
+    shape.settings.push(("rlmm.config.remote.log.metadata.topic.replication.factor", "4"));
+    let mut world = cluster(&shape, &[A], &[("remote.storage.enable", "true")]);
+    world.await_condition("store-catalog-unavailable");
 }

@@ -19,7 +19,7 @@ mod restore;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use object_storage::wal::{Restore, RestoreError, Restored};
+use object_storage::wal::{Claim, Restore, RestoreError, Restored};
 use replicas::format::Format;
 use replicas::partition::{Diskless, Partition};
 use store::Faults;
@@ -197,8 +197,16 @@ fn run(seed: u64, steps: usize) {
     world.employ();
     world.history.lock().fault();
     world.bucket.set_faults(Faults::all());
-    for step in cluster_script(seed, steps) {
+    for (index, step) in cluster_script(seed, steps).into_iter().enumerate() {
         world.step(&step);
+        // A claim changes the incarnation under the brokers, unless a fault of the store interrupts it.
+        let cluster_id = world.nodes().next().map(|it| it.cluster_id.to_string());
+        if let Some(cluster_id) = cluster_id.filter(|_| index == steps / 2) {
+            let (mut claim, store) = (Claim::default(), world.bucket.store());
+            claim.cluster_id = cluster_id;
+            claim.accept_loss = true;
+            world.begin(async move { claim.run(&store).await.is_ok() });
+        }
         let below = |limit: u64| (world.random.next_u64() % limit) as usize;
         if seed.is_multiple_of(2) {
             world.check_bucket();

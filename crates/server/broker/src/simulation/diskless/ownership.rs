@@ -83,6 +83,7 @@ fn restore_returns_the_bucket_to_an_owner_that_responds_late() {
 fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continues() {
     for is_claimed in [true, false] {
         let mut world = diskless(DISKLESS);
+        world.run_for(12_000);
         let owner = world.bucket.objects()[Owner::NAME].clone();
         let mut mistake = world.restored();
         mistake.write_to_leader("mistake");
@@ -92,8 +93,8 @@ fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continu
         mistake.run_for(12_000);
         world.run_for((mistake.clock.now_ms() - world.clock.now_ms()) as u64);
         world.take_bucket_of(&mistake);
+        assert!(matches!(world.claim(0, false), Err(ClaimError::Diverged(_))));
         if is_claimed {
-            assert!(matches!(world.claim(0, false), Err(ClaimError::Diverged(1))));
             world.claim(0, true).unwrap();
         } else {
             // What an operator of an earlier release had to do.
@@ -105,6 +106,22 @@ fn records_of_a_mistaken_restore_never_replace_those_of_the_cluster_that_continu
         world.write_to_leader("continued");
         assert_eq!(world.restored_on_one_node("third").values(), ["first", "continued"]);
     }
+}
+
+#[test]
+fn restored_cluster_never_fills_an_empty_bucket_by_itself_and_a_claim_keeps_its_ancestors() {
+    let second = diskless(DISKLESS).restored();
+    let mut third = second.restored_as(&second.shape, "third", false);
+    third.settle();
+    assert_eq!(third.claim(0, true).unwrap().abandoned, [0; 0]);
+    third.bucket.set_url("s3://simulated/moved");
+    third.claim(0, false).unwrap();
+    third.run_for(5_000);
+    [A, B, C].into_iter().for_each(|it| third.stop(it));
+    third.empty_bucket();
+    [A, B, C].into_iter().for_each(|it| third.restart(it));
+    third.await_condition("store-lost");
+    assert!(third.bucket.objects().is_empty());
 }
 
 #[test]

@@ -97,6 +97,15 @@ fn preferred_replica_leads_a_restored_partition_although_it_starts_last() {
 }
 
 #[test]
+fn last_acknowledged_record_is_visible_before_the_restored_leader_uploads() {
+    let world = diskless(DISKLESS);
+    let mut restored = world.restored_as(&with_store(Shape { breaks: 0, ..Shape::single(1) }), "second", false);
+    restored.bucket.deny_writes(|_, name, _| name.contains("/wal/"));
+    restored.await_leadership(1);
+    assert_eq!(restored.replica(1).unwrap().high_watermark(), 1);
+}
+
+#[test]
 fn restored_cluster_is_restored_again_onto_one_node() {
     let mut world = diskless(DISKLESS);
     world.roll(A);

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use metadata::controller::RESTORED_EPOCH_STEP;
 use replicas::partition::{AppendError, Partition, Tiered};
 use storage::{LogDirectory, StorageError};
 use store::ErrorKind;
@@ -245,11 +246,14 @@ impl Recovery {
     /// The log start offset and the high watermark, as far as the bucket's apply to this log.
     fn known_offsets(&self) -> Result<(Offset, Offset), StorageError> {
         let (partition, plan) = (&self.elected.partition, &self.plan);
-        let last = plan.pieces.iter().rfind(|it| it.offsets.start < plan.committed);
-        let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(plan.committed)?);
+        // The last records before a restore may have been acknowledged, and every replica would rebuild them too.
+        let is_restored = plan.highest_epoch / RESTORED_EPOCH_STEP < self.elected.epoch / RESTORED_EPOCH_STEP;
+        let committed = if is_restored { plan.offsets.end } else { plan.committed };
+        let last = plan.pieces.iter().rfind(|it| it.offsets.start < committed);
+        let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(committed)?);
         let log_start =
             self.inventory.sections.iter().map(|it| it.log_start).fold(self.inventory.mark.log_start, Ord::max);
         let log_start = log_start.min(plan.offsets.start);
-        Ok((log_start, if is_same_log { plan.committed } else { self.tiered_end.max(log_start) }))
+        Ok((log_start, if is_same_log { committed } else { self.tiered_end.max(log_start) }))
     }
 }
