@@ -30,6 +30,9 @@ pub(crate) struct Row {
     check: &'static str,
     pub(crate) problem: String,
     pub(crate) cause: String,
+    /// The cause as the start of a sentence.
+    #[serde(skip)]
+    cause_sentence: String,
     remedy: String,
     pub(crate) partition_count: usize,
     /// The first few partitions.
@@ -81,14 +84,16 @@ impl Row {
         // A name in the remedy's text may contain backticks, so a condition's own command comes first.
         let quoted = finding.remedy.split('`').skip(1).step_by(2).find(|it| it.starts_with("vltava "));
         let command = finding.conditions.first().map(|it| it.command.as_str()).filter(|it| !it.is_empty()).or(quoted);
+        let cause = if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause.clone() };
         Row {
             is_error: finding.severity == Severity::Error,
             check: finding.check,
-            problem: capitalized(&finding.problem),
+            problem: sentence(&finding.problem, &finding.conditions),
             since_ms: finding.since_ms(),
             command: command.map(str::to_owned),
             subjects: subject_links(&finding.conditions),
-            cause: if is_masked { MASKED_CAUSE.to_owned() } else { finding.cause },
+            cause_sentence: sentence(&cause, &finding.conditions),
+            cause,
             remedy: finding.remedy,
             partition_count: finding.partitions.len(),
             partitions: some_of(&finding.partitions),
@@ -117,7 +122,24 @@ fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
     links
 }
 
+/// Capitalizes a text about these conditions, unless it starts with one of their names, which are case-sensitive.
+fn sentence(text: &str, conditions: &[Active]) -> String {
+    let mut names = conditions.iter().flat_map(|it| {
+        let Subject { connector, group, topic, mirror, .. } = &it.subject;
+        [connector, group, topic, mirror].into_iter().flatten().chain(it.values.values())
+    });
+    let starts_with = |name: &String| {
+        !name.is_empty() && text.strip_prefix(name.as_str()).is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
+    };
+    if names.any(starts_with) { text.to_owned() } else { capitalized(text) }
+}
+
+/// Keeps a first word that looks like a name or a configuration key, such as `orders-0` or `min.insync.replicas`.
 pub(crate) fn capitalized(text: &str) -> String {
+    let first = text.split(' ').next().unwrap_or_default().trim_end_matches('.');
+    if first.contains(|it: char| it.is_ascii_digit() || "._/=".contains(it)) {
+        return text.to_owned();
+    }
     let mut characters = text.chars();
     characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
 }

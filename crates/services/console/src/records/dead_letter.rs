@@ -4,6 +4,7 @@ use serde::Serialize;
 use vltava_client::{ConsumerRecord, IsolationLevel};
 
 use super::filter::Filter;
+use super::original::{self, Identity};
 use super::scan::{Direction, Matcher, Scan};
 use super::slots::{self, Kind};
 use super::source::{Scope, Source};
@@ -20,9 +21,9 @@ const LISTED: usize = 50;
 /// Any producer can write these headers, so each can be absent or wrong.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct DeadLetter {
-    topic: String,
-    partition: Option<i32>,
-    offset: Option<i64>,
+    pub(super) topic: String,
+    pub(super) partition: Option<i32>,
+    pub(super) offset: Option<i64>,
     /// The share group in which the record has failed, or the connector.
     pub(super) group: Option<String>,
     pub(super) connector: Option<String>,
@@ -30,6 +31,10 @@ pub(crate) struct DeadLetter {
     pub(crate) deliveries: Option<i16>,
     /// Whether its key and value are those of the original.
     pub(super) has_copy: bool,
+    #[serde(skip)]
+    pub(super) identity: Identity,
+    /// Set by [`original::verify`] if another record now has the original's offset.
+    pub(crate) warning: Option<String>,
 }
 
 impl DeadLetter {
@@ -53,6 +58,8 @@ impl DeadLetter {
             cause: header("message").or_else(|| header("exception.message")).unwrap_or_default(),
             deliveries: header("delivery.count").and_then(|it| it.parse().ok()),
             has_copy: prefix == CONNECT_PREFIX || redrive::Letter(record).copy().is_some(),
+            identity: if prefix == SHARE_PREFIX { Identity::of(record) } else { Identity::default() },
+            warning: None,
         })
     }
 
@@ -99,6 +106,8 @@ impl Letters {
         });
         scan.failures.check_access()?;
         scan.warnings().into_iter().for_each(|warning| context.missing(warning));
-        Ok(Letters { rows: rows.collect() })
+        let mut rows: Vec<LetterRow> = rows.collect();
+        original::verify(context, rows.iter_mut().map(|it| &mut it.letter).collect()).await;
+        Ok(Letters { rows })
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
-use vltava_client::{Admin, ConfigEntry, ConfigResource, ConsumerRecord, DescribeConfigs, ErrorCode};
+use vltava_client::{Admin, ConfigEntry, ConfigResource, ConsumerRecord, DescribeConfigs};
 
 use super::dead_letter::{CONNECT_PREFIX, SHARE_PREFIX};
 use super::decode::Decoding;
@@ -20,6 +20,8 @@ const MAX_SOURCES: usize = 100;
 const MAX_LOOKUPS: usize = 100;
 /// The default of `errors.deadletterqueue.topic.name.prefix`.
 const DEAD_LETTER_PREFIX: &str = "dlq.";
+/// Marks the dead letter of a dead letter, whatever has become of the topic in between.
+const PATH_HEADER: &str = "vltava.dlq.path";
 
 /// The topics that records come from. `None` stands for any topic.
 type Sources = Option<BTreeSet<String>>;
@@ -101,6 +103,9 @@ impl Masker {
     }
 
     async fn sources(&mut self, record: &ConsumerRecord) -> Sources {
+        if record.headers.iter().any(|it| it.key == PATH_HEADER) {
+            return None;
+        }
         let named = |prefix: &str| -> BTreeSet<String> {
             let headers = record.headers.iter().filter(|it| it.key.strip_prefix(prefix.as_bytes()) == Some(b"topic"));
             headers.filter_map(|it| Some(String::from_utf8_lossy(it.value.as_deref()?).into_owned())).collect()
@@ -128,20 +133,18 @@ impl Masker {
             return true;
         }
         let configs = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
-        let is_indirect = configs.into_values().any(|it| may_hold_dead_letters(it.map_err(|error| error.code())));
+        let is_indirect = configs.into_values().any(|it| may_hold_dead_letters(it.ok()));
         self.is_indirect.insert(topic.to_owned(), is_indirect);
         is_indirect
     }
 }
 
-/// A failed lookup must not show more than a successful one, such as for a user without DescribeConfigs.
-fn may_hold_dead_letters(configs: Result<Vec<ConfigEntry>, Option<ErrorCode>>) -> bool {
+/// A failed lookup must not show more than a successful one: the topic may be deleted, or the user may lack
+/// DescribeConfigs.
+fn may_hold_dead_letters(configs: Option<Vec<ConfigEntry>>) -> bool {
     let is_enabled =
         |it: &ConfigEntry| it.name == "errors.deadletterqueue.group.enable" && it.value.as_deref() == Some("true");
-    match configs {
-        Ok(entries) => entries.iter().any(is_enabled),
-        Err(code) => code != Some(ErrorCode::UnknownTopicOrPartition),
-    }
+    configs.is_none_or(|entries| entries.iter().any(is_enabled))
 }
 
 /// Connect's status topic has the errors of all connectors.
@@ -155,8 +158,7 @@ mod tests {
 
     #[test]
     fn a_source_whose_configuration_cannot_be_read_counts_as_a_dead_letter_topic() {
-        assert!(may_hold_dead_letters(Err(Some(ErrorCode::TopicAuthorizationFailed))));
-        assert!(may_hold_dead_letters(Err(None)));
-        assert!(!may_hold_dead_letters(Ok(Vec::new())));
+        assert!(may_hold_dead_letters(None));
+        assert!(!may_hold_dead_letters(Some(Vec::new())));
     }
 }

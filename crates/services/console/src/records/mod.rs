@@ -6,7 +6,7 @@
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |
-//! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs`, `dead_letter.rs` |
+//! | How is a record shown? | `view.rs`, `row.rs`, `transactions.rs`, `dead_letter.rs`, `original.rs` |
 //! | How is it decoded? | `decode.rs`; by choice with `decoders.rs`, `binary_json.rs`, `protobuf.rs` |
 //! | What is hidden? | `masking.rs`; in dead letters, `mask_scope.rs` |
 //! | Handlers | `topics.rs`, `browse.rs`, `search.rs`, `tail.rs`, `export.rs`, `record.rs`, `produce.rs`, `edit.rs` |
@@ -23,6 +23,7 @@ mod export_format;
 mod filter;
 mod mask_scope;
 mod masking;
+mod original;
 mod produce;
 mod protobuf;
 mod query;

@@ -87,7 +87,8 @@ impl Page {
 pub(super) async fn show(context: Context) -> Outcome {
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let (source, record, has_masks) = read(&context).await?;
-    let page = Page::new(&source, &record, has_masks, Form::default()).await;
+    let mut page = Page::new(&source, &record, has_masks, Form::default()).await;
+    super::original::verify(&context, Vec::from_iter(page.row.dead_letter.as_deref_mut())).await;
     context.page(&page.title(), &page)
 }
 

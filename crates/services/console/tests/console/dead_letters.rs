@@ -38,6 +38,11 @@ async fn until_exists(browser: &Browser, path: &str) {
     eventually(path, async || browser.get(path).await.status == 200).await;
 }
 
+async fn delete_topic(broker: &TestBroker, browser: &Browser, topic: &str) {
+    assert!(admin(broker).delete_topics([topic]).await.values().all(Result::is_ok));
+    eventually("the topic is gone", async || browser.get(&format!("/topics/{topic}")).await.status == 404).await;
+}
+
 async fn shows_card(browser: &Browser, topic: &str, offset: i64) -> Vec<bool> {
     until_exists(browser, &format!("/records/{topic}/0/{offset}")).await;
     let mut shown = Vec::new();
@@ -95,18 +100,77 @@ async fn masking_follows_a_record_through_the_dead_letters_of_share_groups() {
     assert_eq!(browser.post("/records/failed-payments/0/0/resend", &[("topic", "samples")]).await.status, 400);
     reject_first(&broker, "triage", "failed-payments", "failed-again", true).await;
     assert_eq!(shows_card(&browser, "failed-again", 0).await, [false]);
+    delete_topic(&broker, &browser, "failed-payments").await;
+    assert_eq!(shows_card(&browser, "failed-again", 0).await, [false]);
+    create_topic(&admin(&broker), "failed-payments", 1).await;
+    assert_eq!(shows_card(&browser, "failed-again", 0).await, [false]);
+    // Apache Kafka does not mark the dead letter of a dead letter.
+    browser.submit("/records/samples/produce", &[("value", PAYMENT), ("headers", "__dlq.errors.topic=gone")]).await;
+    assert!(!browser.html("/records/samples/0/1").await.contains(CARD));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_masked_key_is_hidden_in_the_header_of_a_compacted_dead_letter_topic() {
     let broker = TestBroker::in_memory().await;
     let browser = support::start(&broker.address().to_string(), &[RULE[0], ("masking.cards.fields", "key")]).await;
-    for (topic, source, is_shown) in [("a", "payments", false), ("b", "samples", true)] {
+    for (topic, is_shown) in [("payments", false), ("samples", true)] {
+        let letters = format!("dlq.{topic}");
+        let new = NewTopic::new(&letters, 1, 1).config("errors.deadletterqueue.group.enable", "true");
+        admin(&broker).create_topics([new.config("cleanup.policy", "compact")], Execution::Apply).await;
         create_topic(&admin(&broker), topic, 1).await;
-        let headers = format!("__dlq.errors.topic={source}\nvltava.dlq.key={CARD}");
-        browser.submit(&format!("/records/{topic}/produce"), &[("value", "v"), ("headers", &headers)]).await;
-        assert_eq!(browser.html(&format!("/records/{topic}/export")).await.contains(CARD), is_shown);
+        browser.submit(&format!("/records/{topic}/produce"), &[("key", CARD), ("value", "v")]).await;
+        reject_first(&broker, topic, topic, &letters, true).await;
+        until_exists(&browser, &format!("/records/{letters}/0/0")).await;
+        for path in ["/0/0", "/0/0?as=json", "/export", "/export?format=csv"] {
+            assert_eq!(browser.html(&format!("/records/{letters}{path}")).await.contains(CARD), is_shown, "{path}");
+        }
+        for path in ["", "/0/0/bytes?part=key"] {
+            assert!(is_shown || !browser.html(&format!("/records/{letters}{path}")).await.contains(CARD), "{path}");
+        }
+        let found = browser.html(&format!("/records/{letters}?header=vltava.dlq.key%3D41111&wait=true&as=json")).await;
+        let found: serde_json::Value = serde_json::from_str(&found).unwrap();
+        assert_eq!(found["rows"].as_array().unwrap().len(), usize::from(is_shown));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_does_not_link_to_another_record_at_its_offset() {
+    let (broker, browser) = support::open().await;
+    create_topic(&admin(&broker), "jobs", 1).await;
+    browser.submit("/records/jobs/produce", &[("value", "old")]).await;
+    reject_first(&broker, "workers", "jobs", "dlq.jobs", true).await;
+    until_exists(&browser, "/records/dlq.jobs/0/0").await;
+    let shows = async |path: &str, text: &str| {
+        let html = browser.html(path).await;
+        (html.contains("\"records/jobs/0/0\""), html.contains(text))
+    };
+    assert_eq!(shows("/groups/workers/dead-letters", ">replaced<").await, (true, false));
+    // A restore keeps the topic's id, so only the leader epoch or the copy differs.
+    let source = "__dlq.errors.topic=jobs\n__dlq.errors.partition=0\n__dlq.errors.offset=0\n__dlq.errors.group=workers";
+    for (offset, value, epoch, text) in [(1, "old", 7, "the log was truncated"), (2, "other", 0, "differs from")] {
+        let headers = format!("{source}\nvltava.dlq.leader.epoch={epoch}");
+        browser.submit("/records/dlq.jobs/produce", &[("value", value), ("headers", &headers)]).await;
+        assert_eq!(shows(&format!("/records/dlq.jobs/0/{offset}"), text).await, (false, true), "{text}");
+        assert_eq!(shows("/groups/workers/dead-letters", text).await, (true, true), "{text}");
+    }
+    delete_topic(&broker, &browser, "jobs").await;
+    create_topic(&admin(&broker), "jobs", 1).await;
+    browser.submit("/records/jobs/produce", &[("value", "old")]).await;
+    assert_eq!(shows("/records/dlq.jobs/0/0", "the topic was recreated").await, (false, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_keeps_the_case_of_a_topic_that_starts_a_problem() {
+    let broker = TestBroker::in_memory_with(&[("errors.deadletterqueue.topic.name.prefix", "")]).await;
+    let browser = support::start(&broker.address().to_string(), &[]).await;
+    let new = NewTopic::new("failed", 1, 1).config("errors.deadletterqueue.group.enable", "true");
+    admin(&broker).create_topics([new.config("max.message.bytes", "70")], Execution::Apply).await;
+    create_topic(&admin(&broker), "jobs", 1).await;
+    browser.submit("/records/jobs/produce", &[("value", "v")]).await;
+    reject_first(&broker, "workers", "jobs", "failed", false).await;
+    eventually("the condition", async || browser.html("/").await.contains("rejects the dead letters")).await;
+    let html = browser.html("/").await;
+    assert!(html.contains("failed rejects the dead letters") && !html.contains("Failed rejects"), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

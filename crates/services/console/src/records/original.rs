@@ -1,0 +1,110 @@
+//! Checks that the record at a dead letter's offset is still its original. A restore, a recreated topic and an unclean
+//! election reuse offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use bytes::Bytes;
+use redrive::{Letter, Mismatch};
+use types::Uuid;
+use vltava_client::{Admin, ConfigResource, ConsumerRecord, DescribeConfigs, IsolationLevel};
+
+use super::dead_letter::DeadLetter;
+use super::reader::Event;
+use super::source::{Scope, Source};
+use super::view::View;
+use crate::frame::{Context, Error, Form};
+
+/// What a share group's dead letter knows about its original.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Identity {
+    topic_id: Option<Uuid>,
+    leader_epoch: Option<i32>,
+    /// A hash of the copied key and value, so that a row does not keep the whole batch.
+    copy: Option<u64>,
+}
+
+impl Identity {
+    pub(super) fn of(letter: &ConsumerRecord) -> Identity {
+        let header = |name: &str| {
+            let found = letter.headers.iter().rfind(|it| it.key == name.as_bytes())?;
+            str::from_utf8(found.value.as_deref()?).ok()
+        };
+        Identity {
+            topic_id: header("vltava.dlq.topic.id").and_then(|it| it.parse().ok()),
+            leader_epoch: header("vltava.dlq.leader.epoch").and_then(|it| it.parse().ok()),
+            copy: Letter(letter).copy().map(|(key, value)| hash([&key, &value])),
+        }
+    }
+
+    /// `content` is the hash of the record, if it is comparable.
+    fn mismatch(&self, found: &ConsumerRecord, content: Option<u64>, topic_ids: Option<&[Uuid]>) -> Option<Mismatch> {
+        if self.topic_id.zip(topic_ids).is_some_and(|(id, ids)| !ids.contains(&id)) {
+            Some(Mismatch::Recreated)
+        } else if self.leader_epoch.zip(found.leader_epoch).is_some_and(|(expected, actual)| expected != actual) {
+            Some(Mismatch::Truncated)
+        } else {
+            self.copy.zip(content).is_some_and(|(copy, content)| copy != content).then_some(Mismatch::Differs)
+        }
+    }
+}
+
+fn hash(parts: [&Option<Bytes>; 2]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    parts.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Sets the warning of each letter whose offset has another record now.
+pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>) {
+    letters.retain(|it| it.group.is_some());
+    let topics: BTreeSet<String> = letters.iter().map(|it| it.topic.clone()).collect();
+    let all = async {
+        for topic in &topics {
+            // If the topic cannot be read, the link leads to that error and not to a wrong record.
+            _ = verify_topic(context, topic, &mut letters).await;
+        }
+    };
+    if tokio::time::timeout(context.config().timeout, all).await.is_err() {
+        context.missing("The check of the original records has timed out, so a link may lead to another record.");
+    }
+}
+
+async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLetter]) -> Result<(), Error> {
+    let source = Source::of(context, IsolationLevel::ReadUncommitted, View::of(context, topic, &mut Form::default()))?;
+    let extent = source.extent(Scope::default()).await?;
+    let ids = topic_ids(&source.admin, topic).await;
+    let mut offsets: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
+    for (partition, offset) in
+        letters.iter().filter(|it| it.topic == topic).filter_map(|it| it.partition.zip(it.offset))
+    {
+        if extent.ranges.get(&partition).is_some_and(|range| range.contains(&offset)) {
+            offsets.entry(partition).or_default().insert(offset);
+        }
+    }
+    let mut reader = source.reader();
+    for (partition, offsets) in offsets {
+        reader.add(partition, &Vec::from_iter(offsets.into_iter().map(|it| it..it + 1)));
+    }
+    while let Some(event) = reader.next().await {
+        let Event::Record(found) = event else { continue };
+        // A letter and its original can have different masks.
+        let is_comparable = source.view.scope.is_none() && !reader.has_masked;
+        let content = is_comparable.then(|| hash([&found.key, &found.value]));
+        let position = (Some(found.partition.partition), Some(found.offset));
+        for letter in letters.iter_mut().filter(|it| it.topic == topic && (it.partition, it.offset) == position) {
+            let mismatch = letter.identity.mismatch(&found, content, ids.as_deref());
+            letter.warning = mismatch.map(|it| format!("The record at this offset {it}."));
+        }
+    }
+    Ok(())
+}
+
+/// The topic's id, and those of the topics that it has mirrored. `None` if they cannot be read.
+async fn topic_ids(admin: &Admin, topic: &str) -> Option<Vec<Uuid>> {
+    let id = admin.describe_topics([topic.to_owned()]).await.into_values().next()?.ok()?.id;
+    let configs = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+    let entries = configs.into_values().next()?.ok()?;
+    let former = entries.iter().find(|it| it.name == "vltava.former.topic.ids").and_then(|it| it.value.as_deref());
+    Some(former.unwrap_or_default().split(',').filter_map(|it| it.parse().ok()).chain([id]).collect())
+}
