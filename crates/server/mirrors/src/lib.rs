@@ -22,6 +22,7 @@ mod configs;
 mod copy;
 mod deleted_groups;
 mod describe;
+mod discard;
 mod failback;
 mod fetcher;
 mod gaps;

@@ -14,6 +14,7 @@ use wire::mirror_report::Replica;
 use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{MirrorReport, MirrorTask};
 
+use super::discard::DISCARD;
 use super::share_groups::{CARRY, CARRY_FINAL};
 use super::view::STOPPED;
 use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable, uncopied};
@@ -75,6 +76,7 @@ impl Mirrors {
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
+            DISCARD => Box::pin(self.discard_local(task)).await?,
             CLAMP | REWIND | PASS_MARKERS => self.clamp_local(task).await?,
             _ => return Err(invalid("unknown mirror task: upgrade all nodes to the same Vltava")),
         }

@@ -62,7 +62,7 @@ impl LocalGroup {
     }
 }
 
-type Pending = Vec<(Str, std::result::Result<BoxFuture<'static, Answer>, ErrorCode>)>;
+pub(super) type Pending = Vec<(Str, std::result::Result<BoxFuture<'static, Answer>, ErrorCode>)>;
 
 impl Mirrors {
     /// Sends the offsets to the groups' coordinators. Returns the problems of single groups.
@@ -111,7 +111,7 @@ impl Mirrors {
         Ok(gathered)
     }
 
-    fn offsets_partitions(&self) -> usize {
+    pub(super) fn offsets_partitions(&self) -> usize {
         self.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len())
     }
 
@@ -130,7 +130,7 @@ impl Mirrors {
         found
     }
 
-    fn group_ids(&self) -> Vec<Str> {
+    pub(super) fn group_ids(&self) -> Vec<Str> {
         let mut ids = Vec::new();
         self.parts.groups.for_each_group_id(&mut |id| ids.push(id.clone()));
         ids.sort();
@@ -171,14 +171,18 @@ impl Mirrors {
         let mut pending = Pending::new();
         for group in &task.groups {
             let (id, deleted) = (&group.group_id, Vec::from_iter(self.only_here(&task.topics, group)?.into_keys()));
-            for keys in deleted.chunks(OFFSETS_AT_ONCE) {
-                tracing::info!(mirror = %task.mirror, group = %id, count = keys.len(), "deleting offsets that the source has deleted");
-                let topics = keys.iter().map(|(topic, number)| (topic.clone(), vec![*number])).collect();
-                let command = Command::DeleteOffsets(DeleteOffsets { group_id: id.detached(), topics });
-                pending.push((id.clone(), self.parts.groups.submit(id, self.offsets_partitions(), command)));
-            }
+            self.begin_delete(id, &deleted, &mut pending);
         }
         Ok(MirrorReport { problems: finish_commits(pending).await, ..MirrorReport::default() })
+    }
+
+    pub(super) fn begin_delete(&self, id: &Str, deleted: &[Key], pending: &mut Pending) {
+        for keys in deleted.chunks(OFFSETS_AT_ONCE) {
+            tracing::info!(group = %id, count = keys.len(), "deleting offsets that the mirror's source does not have");
+            let topics = keys.iter().map(|(topic, number)| (topic.clone(), vec![*number])).collect();
+            let command = Command::DeleteOffsets(DeleteOffsets { group_id: id.detached(), topics });
+            pending.push((id.clone(), self.parts.groups.submit(id, self.offsets_partitions(), command)));
+        }
     }
 
     /// An offset that the source lacks can make its group skip records here. Unless the mirror knows that it has copied
@@ -325,7 +329,7 @@ pub(super) fn internal_topic(topic: &wire::create_topics_request::Topic) -> mirr
     }
 }
 
-async fn finish_commits(pending: Pending) -> Vec<Str> {
+pub(super) async fn finish_commits(pending: Pending) -> Vec<Str> {
     let mut problems = Vec::new();
     for (id, asked) in pending {
         let error = match asked {

@@ -12,10 +12,11 @@ use wire::MirrorRequest;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::copy::check_identity;
+use super::discard::REHEARSAL_MS;
 use super::gather::Gathered;
 use super::patterns::Patterns;
 use super::source::{Source, SourceTopics};
-use super::view::{LocalTopic, STOPPED, View, entry, offset_entries};
+use super::view::{LocalTopic, REWOUND_MS, STOPPED, View, entry, offset_entries};
 use super::{Key, Result, configs, invalid, switched};
 
 /// The key that marks a topic whose failover is a rehearsal.
@@ -133,6 +134,8 @@ impl FormerCopy {
         let mut entries: Vec<_> = kept.map(|(name, value)| entry(name, value)).collect();
         if is_rehearsal(stored) {
             entries.extend(offset_entries(DISCARDED_ENDS, &vec![Offset::MAX; self.log_ends.len()]));
+            let times = [REHEARSAL_MS, REWOUND_MS].into_iter().filter(|name| stored.number(name) >= 0);
+            entries.extend(times.map(|name| entry(name, stored.number(name))));
         } else if self.written == 0 {
             entries.extend(offset_entries(DISCARDED_ENDS, &self.log_ends));
         }

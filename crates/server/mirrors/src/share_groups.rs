@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use groups::{Answer, CarriedOffsets, Command, ShareAnswer, ShareCommand};
+use groups::{CarriedOffsets, ShareCommand};
 use replicas::peers::Address;
 use types::{CONSUMER_OFFSETS, ErrorCode, Offset, SHARE_GROUP_STATE, Str};
 use wire::describe_share_group_offsets_response::Group as Described;
@@ -170,12 +170,7 @@ impl Mirrors {
         }
         // A switch may have begun during the read.
         self.check_current(task).map_err(|error| error.code)?;
-        let command = Command::Share(id.detached(), ShareCommand::CarryOffsets(taken));
-        match self.parts.groups.submit(id, coordinators, command)?.await {
-            Answer::Share(ShareAnswer::Changed(failures)) => failures.into_values().next().map_or(Ok(kept), Err),
-            Answer::Share(ShareAnswer::Error(code, _)) | Answer::Done(code) => Err(code),
-            _ => Err(ErrorCode::UnknownServerError),
-        }
+        self.change_share_group(id, ShareCommand::CarryOffsets(taken)).await.map(|()| kept)
     }
 }
 

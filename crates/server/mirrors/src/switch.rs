@@ -11,8 +11,10 @@ use types::{Backoff, Offset, Str};
 use wire::mirror_task::Range;
 use wire::mirror_update::Topic as TopicUpdate;
 
+use super::discard::REHEARSAL_MS;
 use super::gather::{Gathered, task};
 use super::local::{CLAMP, PASS_MARKERS, REWIND, SEAL, STATUS};
+use super::rejoin::REHEARSAL;
 use super::view::{LocalTopic, REWOUND_MS, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
 
@@ -67,10 +69,19 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     if !updates.is_empty() {
         let count = updates.len();
         let markers: Vec<Range> = ranges.iter().filter_map(|it| markers_after(it, &reports)).collect();
+        if !is_stop {
+            let truncated = updates.iter().filter_map(|it| view.topics.get(&it.name)).cloned().collect();
+            Box::pin(mirrors.discard_rehearsal(&mut view, truncated)).await?;
+        }
         mirrors.clamp(&view, if is_stop { CLAMP } else { REWIND }, ranges).await?;
         if is_stop {
             // Otherwise a group that has read everything shows a lag. Earlier versions reject the task, which is harmless.
             let _ = mirrors.clamp(&view, PASS_MARKERS, markers).await;
+            for update in &mut updates {
+                if view.topics.get(&update.name).is_some_and(|it| !it.stored.text(REHEARSAL).is_empty()) {
+                    update.entries.insert(0, entry(REHEARSAL_MS, mirrors.now_ms()));
+                }
+            }
         } else {
             updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
         }

@@ -218,6 +218,40 @@ async fn copies_of_a_split_transaction_can_be_sent_and_deleted_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn progress_of_a_rehearsal_is_discarded_also_for_groups_that_the_source_lacks() {
+    let pair = Pair::start().await;
+    let work = |group: &str| format!("vltava consume a.b --share --group {group} --follow --count 1");
+    let configure =
+        |group: &str| format!("vltava configs alter --group {group} --set share.auto.offset.reset=earliest");
+    pair.source.run(&format!("{} && {} && echo 2 | vltava produce a.b", configure("copied"), work("copied")));
+    pair.create("");
+    pair.until_copied("a.b", "1\n2\n").await;
+    let read = |group: &str| pair.target.run(&format!("vltava consume a.b --group {group}"));
+    assert_eq!(read("earlier"), "1\n2\n");
+    pair.target.run(&format!("{} && {}", configure("idle"), configure("new")));
+    pair.target.run(&work("idle"));
+    let idle_lag = || {
+        let described: Value = serde_json::from_str(&pair.target.run("vltava groups describe idle --json")).unwrap();
+        described["groups"][0]["offsets"][0]["lag"].as_i64()
+    };
+
+    pair.target.run("vltava mirrors failover dr --rehearse");
+    assert_eq!(read("reader"), "1\n2\n");
+    assert_eq!(pair.target.run(&work("new")), "1\n");
+    assert_eq!(pair.target.run(&work("copied")), "2\n");
+    pair.remedy("mirror-rehearsal").await;
+    pair.source.run("echo 3 | vltava produce a.b");
+    pair.until_copied("a.b", "1\n2\n3\n").await;
+    assert!(idle_lag().is_some(), "a group that did not run in the rehearsal keeps its state");
+
+    pair.target.run("vltava mirrors failover dr");
+    assert_eq!(read("reader"), "1\n2\n3\n");
+    assert_eq!(read("earlier"), "3\n");
+    assert_eq!(pair.target.run(&work("new")), "1\n");
+    assert_eq!(pair.target.run(&work("copied")), "2\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn rehearsal_ends_with_its_remedy_and_leaves_nothing_behind() {
     let pair = Pair::start().await;
     pair.create("");

@@ -93,6 +93,11 @@ impl ShareGroup {
         &self.topics.initialized
     }
 
+    /// The time at which its target assignment was last computed.
+    pub fn assigned_at_ms(&self) -> i64 {
+        self.target_timestamp
+    }
+
     /// Its approximate memory.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
