@@ -122,6 +122,29 @@ async fn deleted_jobs_are_no_lag_and_are_reported_until_they_are_dismissed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn colliding_topic_is_replaced_and_a_job_deleted_before_its_copy_is_reported() {
+    let (_node, operator) = queue().await;
+    operator.run("vltava topics create dlq_jobs");
+    operator.configure("errors.deadletterqueue.copy.record.enable=true");
+    operator.reject_a_job();
+    operator.reject_a_job();
+    let unusable = operator.wait_for("dead-letter-topic-unusable").await;
+    operator.run("vltava topics delete-records jobs:0=1");
+    operator.run_all_commands(&unusable);
+    operator.wait_for_records("dlq.jobs.failed", 2).await;
+    assert_eq!(operator.wait_for("share-records-deleted").await["values"]["records"], "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_deleted_from_an_added_partition_are_reported_without_a_worker() {
+    let (_node, operator) = queue().await;
+    operator.run(&format!("echo first | vltava produce jobs && {WORK} --count 1"));
+    operator.run("vltava topics alter jobs --partitions 2 && seq 4 | vltava produce jobs --partition 1");
+    operator.run("vltava topics delete-records jobs:1=3");
+    assert_eq!(operator.wait_for("share-records-deleted").await["values"]["records"], "3");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_window_moves_after_the_command() {
     let (_node, operator) = queue().await;
     operator.configure(

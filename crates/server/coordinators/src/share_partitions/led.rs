@@ -187,9 +187,7 @@ impl LedPartition {
         let result = change(machine, now);
         let deleted = machine.follow_log_start(self.partition.log_start());
         if deleted > 0 {
-            let dismissed_ms = dismissed_ms(&self.shares.parts.cluster.image(), &self.key.group);
-            state.deleted = Some(DeletedRecords::add(state.deleted, deleted, now.wall_ms, dismissed_ms));
-            self.shares.metrics.count_deleted(&self.key.group, deleted);
+            state.deleted = Some(self.add_deleted(state.deleted, deleted));
         }
         state.memory.set(machine.usage().bytes);
         if machine.is_write_due() || state.attachments == 0 {
@@ -207,6 +205,13 @@ impl LedPartition {
             self.waiters.wake();
         }
         Some(result)
+    }
+
+    /// Counts records that were deleted before the group had finished them.
+    pub(super) fn add_deleted(&self, earlier: Option<DeletedRecords>, count: i64) -> DeletedRecords {
+        self.shares.metrics.count_deleted(&self.key.group, count);
+        let dismissed_ms = dismissed_ms(&self.shares.parts.cluster.image(), &self.key.group);
+        DeletedRecords::add(earlier, count, self.shares.now().wall_ms, dismissed_ms)
     }
 
     /// Applies acknowledgements, and returns the write to pass to [`LedPartition::stored`]. `None` if it is not loaded.

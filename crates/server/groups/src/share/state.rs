@@ -16,7 +16,7 @@ use super::turn::{Draft, LivingShare};
 use crate::consumer::Refusal;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
-use crate::{Answer, Soft, TopicFacts};
+use crate::{Answer, Soft, TopicFacts, Topics};
 
 /// The backoff after the first failed order. It doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ impl Soft {
 }
 
 impl Turn<'_> {
-    /// Finishes deletions, and then initializes the subscribed partitions that have no state.
+    /// Finishes deletions, and then initializes the subscribed and the added partitions that have no state.
     pub(crate) fn reconcile_share_state(&mut self, group_id: &Str) {
         let Ok(draft) = self.share_draft(group_id) else { return };
         if self.soft.pending_order(group_id).is_some() {
@@ -85,6 +85,7 @@ impl Turn<'_> {
             let numbers = (0..topic.partitions).filter(|&number| !state.is_initialized(topic.id, number));
             missing.extend(numbers.map(|number| ((topic.id, number), state.initial_offset(&topic, number))));
         }
+        missing.extend(state.added_partitions(&self.soft.topics).map(|partition| (partition, 0)));
         missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
         let result = if !state.deleting.is_empty() {
             self.order_deletion(draft, &state.deleting, None)
@@ -225,6 +226,17 @@ impl StateTopics {
         let is_original = self.initializing.get(&topic.id).is_some_and(|numbers| numbers.contains(&number));
         let is_new = is_recreated || (self.names.contains_key(&topic.id) && !is_original);
         self.first_offset(topic.id, number).max(if is_new { 0 } else { NO_OFFSET })
+    }
+
+    /// The partitions that were added to the topics which the group has read. They get their state without a member, so
+    /// that their lag and deleted records are reported. A carried topic may still receive their start offsets.
+    pub(super) fn added_partitions(&self, topics: &Topics) -> impl Iterator<Item = (Uuid, i32)> {
+        let read = self.initialized.keys().filter(|id| !self.carried.contains_key(*id));
+        let read = read.filter_map(|&id| topics.topic(&topics.name(id)?));
+        let all = read.flat_map(|topic| (0..topic.partitions).map(move |number| (topic.id, number)));
+        all.filter(|&(id, number)| {
+            !self.is_initialized(id, number) && !self.initializing.get(&id).is_some_and(|it| it.contains(&number))
+        })
     }
 
     fn note_deleted(&mut self, id: &Uuid) {

@@ -132,7 +132,8 @@ impl Turn<'_> {
     pub(crate) fn share_topics_changed(&mut self, names: &[Str]) {
         for (group_id, group) in &self.durable.shares {
             let subscribed = group.subscribed_topics();
-            if !subscribed.is_empty() && names.iter().any(|name| subscribed.contains(name)) {
+            let is_subscribed = !subscribed.is_empty() && names.iter().any(|name| subscribed.contains(name));
+            if is_subscribed || group.topics.added_partitions(&self.soft.topics).next().is_some() {
                 self.recheck_share(group_id);
             }
         }

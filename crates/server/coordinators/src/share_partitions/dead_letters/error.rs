@@ -6,7 +6,7 @@ use conditions::table::queues::{
     DEAD_LETTER_COPY_FAILING, DEAD_LETTER_TOPIC_MISSING, DEAD_LETTER_TOPIC_UNUSABLE, DEAD_LETTERS_FAILING,
     DEAD_LETTERS_REJECTED,
 };
-use types::{ErrorCode, Offset};
+use types::{ErrorCode, Offset, Str};
 
 use super::target::InvalidName;
 
@@ -21,6 +21,8 @@ pub(super) enum DeadLetterError {
     Name(#[from] InvalidName),
     #[error("the topic is a read-only copy that a mirror maintains")]
     ReadOnly,
+    #[error("the topic cannot be created, because its name collides with {0}")]
+    Collision(Str),
     #[error("the topic does not exist, and errors.deadletterqueue.auto.create.topics.enable is false")]
     NoTopic,
     #[error("the topic does not exist, and creating it failed with {0}")]
@@ -45,7 +47,13 @@ impl DeadLetterError {
     /// Whether only an operator can end it.
     pub(super) fn is_lasting(&self) -> bool {
         match self {
-            Self::Unset | Self::Name(_) | Self::ReadOnly | Self::NoTopic | Self::NotEnabled | Self::TooLarge(_) => true,
+            Self::Unset
+            | Self::Name(_)
+            | Self::ReadOnly
+            | Self::Collision(_)
+            | Self::NoTopic
+            | Self::NotEnabled
+            | Self::TooLarge(_) => true,
             Self::Produce(code) => *code == ErrorCode::TopicAuthorizationFailed,
             Self::Create(code) => !code.is_retriable(),
             Self::Read(..) | Self::Downloading | Self::Epochs(_) | Self::Batch(_) => false,
@@ -56,7 +64,7 @@ impl DeadLetterError {
     pub(super) fn condition(&self, other: &str) -> Condition {
         let rejected = |setting: &str| DEAD_LETTERS_REJECTED.because(self).with("setting", setting);
         match self {
-            Self::Unset | Self::Name(_) | Self::ReadOnly => {
+            Self::Unset | Self::Name(_) | Self::ReadOnly | Self::Collision(_) => {
                 DEAD_LETTER_TOPIC_UNUSABLE.because(self).with("other", other)
             }
             Self::NoTopic => DEAD_LETTER_TOPIC_MISSING.because(self),

@@ -40,6 +40,8 @@ pub(super) struct Letters {
     /// The records that are done when the batch is stored, and the letters in it.
     pub(super) handled: usize,
     pub(super) written: usize,
+    /// The letters that lack their copy because the record was deleted.
+    pub(super) missing: i64,
 }
 
 impl Form {
@@ -95,6 +97,7 @@ impl LedPartition {
         let mut originals = Originals::of(&self.partition);
         let mut builder = BatchBuilder::new(0);
         let mut handled = 0;
+        let mut missing = 0;
         for letter in due.iter().take(form.max_letters) {
             let original = match form.reads().then(|| originals.find(letter.offset)).transpose() {
                 // The record is read only to detect a loop, which the next letter shows as well.
@@ -151,13 +154,14 @@ impl LedPartition {
                 break;
             }
             builder.append_record(timestamp, key, value, headers);
+            missing += i64::from(form.copies && matches!(original, Some(Original::Deleted)));
             handled += 1;
         }
         // The record may have fitted into its own topic only because it was compressed.
         let codec = if builder.size() > target.max_bytes { Codec::Zstd } else { Codec::None };
         let written = builder.count() as usize;
         let batch = (written > 0).then(|| builder.compression(Compression::new(codec)).build()).transpose()?;
-        Ok(Letters { batch, handled, written })
+        Ok(Letters { batch, handled, written, missing })
     }
 }
 

@@ -63,7 +63,7 @@ impl LedPartition {
                     if letters.written < letters.handled {
                         self.note_loop(&topic);
                     }
-                    self.change(|machine, _| machine.archive(&due[..letters.handled]));
+                    self.archive(&due[..letters.handled], letters.missing);
                     retry.succeeded();
                     hanging.clear();
                 }
@@ -79,6 +79,15 @@ impl LedPartition {
                 }
             }
         }
+    }
+
+    /// One write stores the archived records and the count of those that were deleted before they could be copied.
+    fn archive(&self, letters: &[DeadLetter], missing: i64) {
+        let state = &mut *self.state.lock();
+        if missing > 0 {
+            state.deleted = Some(self.add_deleted(state.deleted, missing));
+        }
+        self.change_locked(state, |machine, _| machine.archive(letters));
     }
 
     fn note_failure(&self) {

@@ -59,6 +59,9 @@ impl ShareParts {
         let live = LiveConfig::of(&image, self.settings.node_id());
         let layers = live.layers(&self.settings);
         let Some(topic) = image.topic(name) else {
+            if let Some(other) = image.colliding_topic(name) {
+                return Err(DeadLetterError::Collision(other.clone()));
+            }
             let creates = layers.value("errors.deadletterqueue.auto.create.topics.enable").unwrap_or_default();
             return if creates.trim().eq_ignore_ascii_case("true") { Ok(None) } else { Err(DeadLetterError::NoTopic) };
         };
@@ -93,7 +96,8 @@ impl LedPartition {
         let source = self.partition.topic_name();
         let mut name = format!("{prefix}{}", source.strip_prefix(prefix).unwrap_or(source));
         name.truncate(name.floor_char_boundary(MAX_NAME_BYTES - SUFFIX.len()));
-        if name == unusable || name == source || image.read_only_topic(&name).is_some() {
+        let collides = image.topic(&name).is_none() && image.colliding_topic(&name).is_some();
+        if name == unusable || name == source || collides || image.read_only_topic(&name).is_some() {
             name += SUFFIX;
         }
         name
