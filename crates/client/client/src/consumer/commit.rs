@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use types::{ErrorCode, Str, TopicPartition};
+use types::{ErrorCode, Str, TopicPartition, Uuid};
 use wire::offset_commit_request::{Partition as CommitPartition, Topic as CommitTopic};
 use wire::offset_fetch_request::{Group, GroupTopic, OffsetFetchRequestTopic};
 use wire::{OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse};
@@ -26,6 +26,8 @@ const GROUPS_SINCE: i16 = 8;
 
 /// Offsets by partition.
 pub(super) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+/// The id of the topic that each offset was read from, where it is known.
+pub(super) type TopicIds = BTreeMap<TopicPartition, Uuid>;
 
 /// Commits and looks up offsets of one group. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -93,7 +95,7 @@ impl Committer {
     /// Commits, within this time. Only what may pass by itself is tried again. `tenure` is that in which it was asked for.
     pub(super) async fn commit(
         &self,
-        offsets: &Offsets,
+        (offsets, ids): (&Offsets, &TopicIds),
         tenure: Option<i32>,
         timeout: Duration,
     ) -> Result<(), CommitError> {
@@ -107,7 +109,7 @@ impl Committer {
                     GroupProtocol::Consumer => ErrorCode::StaleMemberEpoch,
                 }));
             }
-            match self.commit_once(offsets, patience.deadline).await {
+            match self.commit_once(offsets, ids, patience.deadline).await {
                 Ok(()) => break,
                 Err(failed) => patience.pause(&self.cluster, failed).await?,
             }
@@ -151,12 +153,12 @@ impl Committer {
         Failed::Again(error.to_string())
     }
 
-    async fn commit_once(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Failed> {
+    async fn commit_once(&self, offsets: &Offsets, ids: &TopicIds, deadline: Instant) -> Result<(), Failed> {
         let member = self.member.lock().clone();
         let connection = self.coordinator(&member.group_id, deadline).await?;
         let offsets: Vec<_> = offsets.iter().collect();
         for part in commit_parts(&member.group_id, &offsets, |(key, committed)| (*key, committed.metadata.len())) {
-            self.commit_part(&connection, &member, commit_topics(part)).await?;
+            self.commit_part(&connection, &member, commit_topics(part, ids)).await?;
         }
         Ok(())
     }
@@ -167,6 +169,8 @@ impl Committer {
         member: &ConsumerGroupMetadata,
         topics: Vec<CommitTopic>,
     ) -> Result<(), Failed> {
+        // A commit by name would also apply to a topic that has been recreated since the records were read.
+        let at_most = if topics.iter().any(|it| it.topic_id.is_zero()) { NAMES_UNTIL } else { NAMES_UNTIL + 1 };
         let request = OffsetCommitRequest {
             group_id: (&member.group_id).into(),
             generation_id_or_member_epoch: member.generation_id,
@@ -176,7 +180,7 @@ impl Committer {
             ..OffsetCommitRequest::default()
         };
         let asked = async {
-            let version = connection.version::<OffsetCommitRequest>(NAMES_UNTIL)?;
+            let version = connection.version::<OffsetCommitRequest>(at_most)?;
             connection.ask_version(version, &request, self.cluster.config().request_timeout).await
         };
         let answer = asked.await.map_err(|error| self.request_failed(&member.group_id, error))?;
@@ -200,7 +204,7 @@ impl Committer {
                 Err(Failed::Again(code.to_string()))
             }
             CoordinatorLoadInProgress | UnstableOffsetCommit => Err(Failed::Again(code.to_string())),
-            UnknownTopicOrPartition => Err(Failed::Missing(code)),
+            UnknownTopicOrPartition | ErrorCode::UnknownTopicId => Err(Failed::Missing(UnknownTopicOrPartition)),
             // The next attempt says the epoch that a heartbeat has told meanwhile, or will tell soon.
             StaleMemberEpoch if self.member.lock().generation_id >= 0 => Err(Failed::Again(code.to_string())),
             RebalanceInProgress => Err(Failed::Lasting(CommitError::Rebalancing)),
@@ -235,10 +239,11 @@ impl Committer {
     }
 }
 
-fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)]) -> Vec<CommitTopic> {
-    let mut topics: BTreeMap<Str, Vec<CommitPartition>> = BTreeMap::new();
+fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)], ids: &TopicIds) -> Vec<CommitTopic> {
+    let mut topics: BTreeMap<(Str, Uuid), Vec<CommitPartition>> = BTreeMap::new();
     for (partition, committed) in offsets {
-        topics.entry(Str::from(&partition.topic)).or_default().push(CommitPartition {
+        let id = ids.get(*partition).copied().unwrap_or(Uuid::ZERO);
+        topics.entry((Str::from(&partition.topic), id)).or_default().push(CommitPartition {
             partition_index: partition.partition,
             committed_offset: committed.offset,
             committed_leader_epoch: committed.leader_epoch.unwrap_or(-1),
@@ -246,8 +251,8 @@ fn commit_topics(offsets: &[(&TopicPartition, &CommittedOffset)]) -> Vec<CommitT
             ..CommitPartition::default()
         });
     }
-    let topics = topics.into_iter();
-    topics.map(|(name, partitions)| CommitTopic { name, partitions, ..CommitTopic::default() }).collect()
+    let topic = |((name, topic_id), partitions)| CommitTopic { name, topic_id, partitions, ..CommitTopic::default() };
+    topics.into_iter().map(topic).collect()
 }
 
 fn fetch_request(
@@ -338,14 +343,17 @@ mod tests {
                 (Offsets::from([(TopicPartition::new("t", 0), CommittedOffset::new(7))]), committer.tenure());
             // Nobody is there to ask, so that one in time fails in another way.
             let is_fenced = async || {
-                matches!(committer.commit(&offsets, tenure, Duration::ZERO).await, Err(CommitError::Fenced(_)))
+                matches!(
+                    committer.commit((&offsets, &TopicIds::new()), tenure, Duration::ZERO).await,
+                    Err(CommitError::Fenced(_))
+                )
             };
             assert!(!is_fenced().await);
             committer.member.lock().generation_id = 4;
             assert_eq!(is_fenced().await, protocol == GroupProtocol::Classic);
             committer.departures.fetch_add(1, Ordering::SeqCst);
             assert!(is_fenced().await);
-            let asked_while_fenced = committer.commit(&offsets, None, Duration::ZERO).await;
+            let asked_while_fenced = committer.commit((&offsets, &TopicIds::new()), None, Duration::ZERO).await;
             assert!(matches!(asked_while_fenced, Err(CommitError::Fenced(_))));
         }
     }

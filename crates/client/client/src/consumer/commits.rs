@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::commit::{Committer, Offsets};
+use super::commit::{Committer, Offsets, TopicIds};
 use super::error::CommitError;
 
 /// Commits that may wait for those before them.
@@ -15,6 +15,7 @@ const MAX_WAITING: usize = 1_000;
 #[derive(Debug)]
 struct Job {
     offsets: Offsets,
+    ids: TopicIds,
     tenure: Option<i32>,
     timeout: Duration,
     done: oneshot::Sender<Result<(), CommitError>>,
@@ -28,9 +29,9 @@ impl Commits {
     pub(super) fn start(committer: Committer) -> Commits {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         tokio::spawn(async move {
-            while let Some(Job { offsets, tenure, timeout, done }) = jobs.recv().await {
+            while let Some(Job { offsets, ids, tenure, timeout, done }) = jobs.recv().await {
                 // Who asked may have stopped waiting.
-                let _ = done.send(committer.commit(&offsets, tenure, timeout).await);
+                let _ = done.send(committer.commit((&offsets, &ids), tenure, timeout).await);
             }
         });
         Commits(sender)
@@ -40,6 +41,7 @@ impl Commits {
     pub(super) fn push(
         &self,
         offsets: Offsets,
+        ids: TopicIds,
         tenure: Option<i32>,
         timeout: Duration,
     ) -> Result<PendingCommit, CommitError> {
@@ -48,7 +50,7 @@ impl Commits {
             after: Duration::ZERO,
             last: format!("{MAX_WAITING} commits are already pending"),
         };
-        self.0.try_send(Job { offsets, tenure, timeout, done }).map_err(full)?;
+        self.0.try_send(Job { offsets, ids, tenure, timeout, done }).map_err(full)?;
         Ok(PendingCommit(outcome))
     }
 }

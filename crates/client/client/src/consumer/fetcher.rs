@@ -139,9 +139,15 @@ impl Fetcher {
             if reading.is_ahead_of(leader_epoch) {
                 // A deposed leader would return OFFSET_OUT_OF_RANGE, and the reset would rewind the group.
                 tracing::debug!(%partition, leader, leader_epoch, "the leader epoch in the metadata is older than that of the fetch position");
+                let cause = format_args!(
+                    "the position in {partition} is from a later epoch than the leader's {leader_epoch}; if it is from \
+                     an earlier topic with this name, reset the group's offsets"
+                );
+                reading.ahead.failed("fetch", &cause);
                 self.cluster.refresh_stale();
                 continue;
             }
+            reading.ahead.succeeded();
             if let Some(epoch) = reading.doubtful_epoch(leader_epoch) {
                 if !std::mem::replace(&mut reading.is_in_doubt, true) {
                     let (partition, serial) = (partition.clone(), reading.serial);

@@ -168,6 +168,12 @@ impl Consumer {
         if tenure.is_none() && self.is_subscribed() && !offsets.is_empty() {
             return Err(CommitError::Fenced(ErrorCode::UnknownMemberId));
         }
-        group.commits.push(offsets, tenure, self.config.api_timeout)
+        let metadata = self.cluster.metadata();
+        let ids = offsets.keys().filter_map(|partition| {
+            let read = self.readings.get(partition).and_then(|it| it.topic_id_in(metadata.cluster_id.as_ref()));
+            Some((partition.clone(), read.or_else(|| Some(metadata.topic(&partition.topic)?.id))?))
+        });
+        let ids = ids.collect();
+        group.commits.push(offsets, ids, tenure, self.config.api_timeout)
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, Uuid};
 
 use crate::admin::OffsetSpec;
+use crate::long_wait::LongWait;
 
 /// Where a partition is read next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub(super) struct Reading {
     cluster_id: Option<Arc<str>>,
     /// A later one is being asked.
     pub(super) is_in_doubt: bool,
+    /// How long the position has been ahead of the leader's epoch.
+    pub(super) ahead: LongWait,
     /// Not asked again before this time.
     pub(super) not_before: Option<Instant>,
     /// The last position that was committed by itself.
@@ -77,6 +80,7 @@ impl Reading {
             topic_id: Uuid::ZERO,
             cluster_id: None,
             is_in_doubt: false,
+            ahead: LongWait::default(),
             not_before: None,
             committed: None,
             reset_from: None,
@@ -119,6 +123,11 @@ impl Reading {
             *epoch = None;
         }
         !topic_id.is_zero() && known_cluster == self.cluster_id
+    }
+
+    /// The id of the topic that was fetched last, if that was in this cluster.
+    pub(super) fn topic_id_in(&self, cluster_id: Option<&Arc<str>>) -> Option<Uuid> {
+        Some(self.topic_id).filter(|id| !id.is_zero() && self.cluster_id.as_ref() == cluster_id)
     }
 
     /// True if the position comes from a later leader than this one. This leader is deposed then (KIP-320).

@@ -166,6 +166,23 @@ async fn a_member_that_does_not_poll_leaves_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
+    let subject = Subject::start().await;
+    let (topic, admin) = (subject.topic(1).await, subject.admin());
+    write(&subject.servers, &topic, 0, ["old".to_owned()]).await;
+    let mut consumer = member(config(&subject, &unique("group")), &[&topic]);
+    poll_records(&mut consumer, 1).await;
+    admin.delete_topics([&topic]).await[&topic].as_ref().expect("deleted");
+    let create = async || admin.create_topics([NewTopic::new(&topic, 1, 1)], Execution::Apply).await[&topic].is_ok();
+    crate::subject::eventually("the topic is created again", create).await;
+    write(&subject.servers, &topic, 0, ["new".to_owned()]).await;
+    let result = consumer.commit_sync().await;
+    assert!(result.is_err(), "{result:?}");
+    assert_eq!(value(&poll_records(&mut consumer, 1).await[0]), "new");
+    consumer.commit_sync().await.expect("the new position is committed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_static_member_comes_back_to_its_partitions_without_a_rebalance() {
     let subject = Subject::start().await;
     let topic = subject.topic(2).await;
