@@ -70,7 +70,8 @@ def check_runbook(folder: Path) -> Iterator[str]:
         expect_in("continue the existing topic", shell(protect))
         await_end(standby, "primary", "orders", 8)
         for nodes in (primary, standby):
-            expect_equal(f"the records of the {nodes.name}", vltava(nodes, "consume orders"), "a\nb\nc\nd\ne\nunmirrored\n")
+            records = vltava(nodes, "consume orders")
+            expect_equal(f"the records of the {nodes.name}", records, "a\nb\nc\nd\ne\nunmirrored\n")
         yield "the way back saves the truncated record, and the standby follows again"
 
         vltava(standby, "mirrors alter primary --config sync.interval.ms=200")

@@ -144,7 +144,7 @@ groups:
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
           summary: 'The certificate of a listener has expired, or expires soon.'
-          description: 'Replace its file, which needs no restart; `vltava serve FILE --check` tests the new one.'
+          description: 'Replace its file, which the node loads within 10 s, and check with `vltava cluster conditions --name certificate-expiring`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTokenKeysFailing
         expr: 'vltava_condition{job!="",name="token-keys-failing"} > 0'
@@ -168,7 +168,7 @@ groups:
         labels: {condition: truncated-committed, severity: error}
         annotations:
           summary: 'A broker has a copy of committed records that it truncated.'
-          description: 'Read the copy with `vltava log dump --records PATH`, produce what is needed again, and run `rm -r PATH`.'
+          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTruncatedAfterOutage
         expr: 'vltava_condition{job!="",name="truncated-after-outage"} > 0'
@@ -176,7 +176,7 @@ groups:
         labels: {condition: truncated-after-outage, severity: error}
         annotations:
           summary: 'A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed.'
-          description: 'Read the copy with `vltava log dump --records PATH`, produce what is needed again, and run `rm -r PATH`.'
+          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTruncatedUnconfirmed
         expr: 'vltava_condition{job!="",name="truncated-unconfirmed"} > 0'
@@ -184,7 +184,7 @@ groups:
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
           summary: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one.'
-          description: 'Read the copy with `vltava log dump --records PATH`, produce what is needed again, and run `rm -r PATH`.'
+          description: 'Read the copy with `vltava log dump --records PATH`; if its records are needed, run `vltava log resend PATH` on one of the brokers that have a copy; then run `rm -r PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaMissingRecords
         expr: 'vltava_condition{job!="",name="missing-records"} > 0'
@@ -192,7 +192,7 @@ groups:
         labels: {condition: missing-records, severity: error}
         annotations:
           summary: 'A replica starts later than its leader, and is about to be fetched again.'
-          description: 'If this stays, repair the leader''s log; or stop the broker and run `rm -r PATH`.'
+          description: 'If this stays, repair the log of the leader that `vltava topics describe TOPIC` shows; or, if that log is intact, stop this broker and run `rm -r PATH`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStrayLog
         expr: 'vltava_condition{job!="",name="stray-log"} > 0'
@@ -296,7 +296,7 @@ groups:
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
           summary: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait.'
-          description: 'Start the replicas that `vltava topics describe TARGET` lacks; with ACLs, give the brokers Write on it.'
+          description: 'Start the replicas that `vltava topics describe TARGET` lacks, and with ACLs give the brokers Write; to write with fewer replicas, run `vltava configs alter --topic TARGET --set min.insync.replicas=1`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterLoop
         expr: 'vltava_condition{job!="",name="dead-letter-loop"} > 0'
@@ -320,7 +320,7 @@ groups:
         labels: {condition: share-records-deleted, severity: error}
         annotations:
           summary: 'Retention or DeleteRecords has removed records before a share group had finished them.'
-          description: 'Produce them again if they are needed, raise the topic''s retention or add workers, and dismiss this with `vltava configs alter --group GROUP --set vltava.share.deleted.records.dismissed.ms=TIME`.'
+          description: 'Produce them again if they are needed, raise the topic''s retention or add workers, and dismiss this with `vltava configs alter --group GROUP --set vltava.share.deleted.records.dismissed.ms=TIME`; if the group is no longer used, delete it.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaShareWindowBlocked
         expr: 'vltava_condition{job!="",name="share-window-blocked"} > 0'
@@ -338,6 +338,14 @@ groups:
           summary: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing.'
           description: 'Start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise vltava.offset.memory.bytes; after INVALID_REQUEST, restart the group''s consumers.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
+      - alert: VltavaShareStateCompacted
+        expr: 'vltava_condition{job!="",name="share-state-compacted"} > 0'
+        for: 0s
+        labels: {condition: share-state-compacted, severity: warning}
+        annotations:
+          summary: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves.'
+          description: 'Run `vltava configs alter --topic TOPIC --set cleanup.policy=delete`.'
+          details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaGroupUnassigned
         expr: 'vltava_condition{job!="",name="group-unassigned"} > 0'
         for: 0s
@@ -352,7 +360,7 @@ groups:
         labels: {condition: coordinator-failing, severity: error}
         annotations:
           summary: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests.'
-          description: 'Start the replicas that `vltava topics describe TOPIC` lacks, and repair a corrupt log; after MESSAGE_TOO_LARGE, run `vltava configs alter --topic TOPIC --delete max.message.bytes`.'
+          description: 'Start the replicas that `vltava topics describe TOPIC` lacks, and repair a corrupt log or a full disk; to write with fewer replicas, run `vltava configs alter --topic TOPIC --set min.insync.replicas=1`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTransactionMarkersFailing
         expr: 'vltava_condition{job!="",name="transaction-markers-failing"} > 0'
@@ -360,7 +368,7 @@ groups:
         labels: {condition: transaction-markers-failing, severity: error}
         annotations:
           summary: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait.'
-          description: 'Start the replicas that `vltava topics describe TOPIC` lacks; with ACLs, give the brokers ClusterAction.'
+          description: 'Start the replicas that `vltava topics describe TOPIC` lacks; to write with fewer replicas, run `vltava configs alter --topic TOPIC --set min.insync.replicas=1`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaStoreFailing
         expr: 'vltava_condition{job!="",name="store-failing"} > 0'

@@ -79,6 +79,7 @@ async fn list(context: Context) -> Outcome {
     topics.sort_by_key(|it| it.error.is_empty());
     let topics = listing.page_of(topics);
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
-    let findings = Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
+    let findings =
+        Findings::new(&context, all.iter().flat_map(|it| health::mirrors::findings_with(it, &conditions)).collect());
     context.page("Mirrors", &Mirrors { findings, mirrors, listing, topics })
 }

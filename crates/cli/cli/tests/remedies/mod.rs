@@ -5,8 +5,8 @@ mod logs;
 mod mirrors;
 mod nodes;
 mod queues;
-mod state;
 mod services;
+mod state;
 mod store;
 mod table;
 

@@ -135,6 +135,7 @@ impl Note {
 }
 
 /// The copies of the same partition beside this directory that end at its start, or start at its end.
+#[expect(clippy::disallowed_methods, reason = "the command reads the operator's own directories")]
 fn adjacent_copies(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let partition_of = |path: &Path| Some(path.file_name()?.to_str()?.rsplit_once('.')?.0.to_owned());
     let (Some(own), Some(parent)) = (Note::read(directory)?, directory.parent()) else { return Ok(Vec::new()) };
