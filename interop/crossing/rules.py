@@ -147,9 +147,20 @@ def check_records(rig: Rig, seconds: float = LIMIT_SECONDS) -> None:
         raise WrongRecords(*problems)
 
 
+def is_compaction_of_jobs(rig: Rig, condition: Condition) -> bool:
+    """With `compact,delete`, a broker cannot tell whether compaction or retention has emptied the start of a log."""
+    compacted = [it.name for it in rig.topics if it.ledger.is_compacted]
+    return condition.name == "share-records-deleted" and any(f'"topic": "{it}"' in condition.text for it in compacted)
+
+
 def leftovers(rig: Rig) -> Iterator[str]:
     servers = rig.servers
-    yield from (f"{it.name}: {it.text}" for it in conditions(rig))
+    for condition in conditions(rig):
+        # Rule 2 has shown that the queue got every job that compaction had to keep.
+        if is_compaction_of_jobs(rig, condition):
+            servers.note(f"  {condition.name}: {condition.text}")
+            servers.shell(condition.command)
+        yield f"{condition.name}: {condition.text}"
     for transaction in servers.query("transactions list --state Ongoing")["transactions"]:
         yield f"a transaction is open: {transaction}"
     topics = servers.main.topics().values()
