@@ -182,8 +182,8 @@ const REPLICAS: Layers = &[
 ];
 
 const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
-const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"]];
-const OBJECT_STORAGE: Layers = &[&["catalog_topic"], &["remote"], &["tier", "wal"]];
+const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
+const OBJECT_STORAGE: Layers = &[&["catalog_topic"], &["remote"], &["tier", "topic_rules", "wal"]];
 
 const BROKER: Layers = &[
     &["authentication", "authorization", "telemetry"],

@@ -136,7 +136,7 @@ groups:
         labels: {condition: open-files-low, severity: warning}
         annotations:
           summary: 'A node uses 3/4 of its open file limit, so producers to further partitions wait.'
-          description: 'Restart the node with a higher limit, as with `prlimit --nofile=LIMIT vltava serve FILE`.'
+          description: 'Restart the node with a higher limit (ulimit -n), as with `prlimit --nofile=LIMIT vltava serve FILE`.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaCertificateExpiring
         expr: 'vltava_condition{job!="",name="certificate-expiring"} > 0'
@@ -296,7 +296,7 @@ groups:
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
           summary: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait.'
-          description: 'Start the replicas that `vltava topics describe TARGET` lacks, and with ACLs give the brokers Write; to write with fewer replicas, run `vltava configs alter --topic TARGET --set min.insync.replicas=1`.'
+          description: 'Start the replicas that `vltava topics describe TARGET` lacks, and with ACLs give the brokers Write; after NOT_ENOUGH_REPLICAS, `vltava configs alter --topic TARGET --set min.insync.replicas=1` accepts fewer.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaDeadLetterLoop
         expr: 'vltava_condition{job!="",name="dead-letter-loop"} > 0'
@@ -440,7 +440,7 @@ groups:
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
           summary: 'A broker cannot create, read or write `__remote_log_metadata`.'
-          description: 'Start enough brokers and correct the ACLs; if its replicas are lost and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store.'
+          description: 'Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; if its replicas are lost and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'
       - alert: VltavaTieringStalled
         expr: 'vltava_condition{job!="",name="tiering-stalled"} > 0'
@@ -672,5 +672,5 @@ groups:
         labels: {condition: service-stopped, severity: error}
         annotations:
           summary: 'Connect, the registry or the console is configured in a node, but could not start or has ended.'
-          description: 'Remove the cause, test the configuration on the node with `vltava serve FILE --check`, and restart it.'
+          description: 'Remove the cause, stop the node, test its configuration with `vltava serve FILE --check`, and start it.'
           details: '`vltava cluster health` has the subject, the cause and the exact command.'

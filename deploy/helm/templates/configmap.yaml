@@ -15,4 +15,4 @@ data:
   {{- end }}
   server.properties: |
     {{- $properties | trimSuffix "\n" | nindent 4 }}
-  {{- (.Files.Glob "files/*").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "files/*.sh").AsConfig | nindent 2 }}

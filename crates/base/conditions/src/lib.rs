@@ -26,3 +26,4 @@ pub use kind::{Kind, Severity, Source};
 pub use raiser::Raiser;
 pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
 pub use retry::Retry;
+pub use template::is_last_resort;

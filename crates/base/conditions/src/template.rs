@@ -22,6 +22,13 @@ pub(crate) fn command(template: &str, values: Values<'_>) -> String {
     fill_command(template.split('`').nth(1).unwrap_or_default(), values)
 }
 
+/// Whether a command can lose records or cannot be undone. A reader must see the remedy's text before running it.
+pub fn is_last_resort(command: &str) -> bool {
+    const WORDS: [&str; 8] =
+        ["rm", "delete", "delete-records", "drain", "failover", "--accept-loss", "--truncate", "--unclean"];
+    command.split(' ').any(|word| WORDS.contains(&word))
+}
+
 /// The names of the placeholders.
 pub(crate) fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_end_matches(WORDS)))
@@ -109,6 +116,14 @@ mod tests {
         ] {
             assert_eq!(command(template, &values), expected);
         }
+    }
+
+    #[test]
+    fn commands_that_lose_data_are_a_last_resort() {
+        use crate::table::{cluster, mirrors, store};
+        let is_risky = |kind: &crate::Kind| is_last_resort(&command(kind.remedy, &|_| None));
+        assert!([&store::STORE_LOST, &mirrors::MIRROR_FAILED, &cluster::BROKER_DOWN].into_iter().all(is_risky));
+        assert!(![&store::STORE_CATALOG_UNAVAILABLE, &mirrors::MIRROR_PAUSED].into_iter().any(is_risky));
     }
 
     proptest! {

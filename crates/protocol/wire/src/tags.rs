@@ -106,13 +106,13 @@ pub const MIRROR_REQUEST_TAG: u32 = 10_140;
 pub const MIRROR_TASK_TAG: u32 = 10_141;
 /// AllocateProducerIdsRequest: a [`MirrorUpdate`](crate::MirrorUpdate).
 pub const MIRROR_UPDATE_TAG: u32 = 10_142;
+/// OffsetCommitValue: empty, and present if a client committed without a leader epoch while the topic was mirrored.
+pub const LOCAL_COMMIT_TAG: u32 = 10_143;
 /// MirrorReport: empty, and present if the broker raises the mirror's conditions. A mirror in a MirrorResponse: all do.
 pub const MIRROR_CONDITIONS_TAG: u32 = 10_144;
 /// A replica in a MirrorReport, and a topic in a MirrorResponse: the number of offsets that the source deleted before
 /// they were copied, as text.
 pub const MIRROR_SKIPPED_TAG: u32 = 10_145;
-/// OffsetCommitValue: empty, and present if a client committed without a leader epoch while the topic was mirrored.
-pub const LOCAL_COMMIT_TAG: u32 = 10_143;
 
 /// ShareGroupStatePartitionMetadataValue: the start offsets that a restore or a mirror has carried here.
 pub const CARRIED_OFFSETS_TAG: u32 = 10_160;

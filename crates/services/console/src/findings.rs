@@ -90,7 +90,7 @@ impl Row {
             check: finding.check,
             problem: sentence(&finding.problem, &finding.conditions),
             since_ms: finding.since_ms(),
-            command: command.map(str::to_owned),
+            command: command.filter(|it| !conditions::is_last_resort(it)).map(str::to_owned),
             subjects: subject_links(&finding.conditions),
             cause_sentence: sentence(&cause, &finding.conditions),
             cause,

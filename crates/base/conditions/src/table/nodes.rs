@@ -62,7 +62,7 @@ kinds! {
     /// A node uses 3/4 of its [open file limit](limits.md#open-files), so producers to further partitions wait.
     OPEN_FILES_LOW = Kind::warning("open-files-low")
         .problem("{reporter} is running out of file descriptors")
-        .remedy("restart the node with a higher limit, as with `prlimit --nofile={limit} vltava serve {file}`")
+        .remedy("restart the node with a higher limit (ulimit -n), as with `prlimit --nofile={limit} vltava serve {file}`")
         .after_seconds(5);
 
     /// The certificate of a listener has expired, or expires soon.

@@ -35,8 +35,8 @@ kinds! {
     DEAD_LETTERS_FAILING = Kind::error("dead-letters-failing")
         .problem("dead letters of group {group} cannot be written to {target}")
         .remedy(
-            "start the replicas that `vltava topics describe {target}` lacks, and with ACLs give the brokers Write; to \
-             write with fewer replicas, run `vltava configs alter --topic {target} --set min.insync.replicas=1`",
+            "start the replicas that `vltava topics describe {target}` lacks, and with ACLs give the brokers Write; after \
+             NOT_ENOUGH_REPLICAS, `vltava configs alter --topic {target} --set min.insync.replicas=1` accepts fewer",
         )
         .after_seconds(5);
 

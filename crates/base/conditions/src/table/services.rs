@@ -88,6 +88,6 @@ kinds! {
     /// Connect, the registry or the console is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")
         .problem("node {node} runs without its {key} service")
-        .remedy("remove the cause, test the configuration on the node with `vltava serve {file} --check`, and restart it")
+        .remedy("remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it")
         .private_cause();
 }

@@ -14,6 +14,8 @@ const ONLY_IN_USE: &str = "the node cannot start until these ports and directori
 /// node. No other node is contacted.
 pub(super) fn run(options: &ServerOptions, warnings: &[Warning]) -> Result<Report, Failure> {
     let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    #[cfg(feature = "console")]
+    told.extend(super::console::check(&options.settings));
     told.iter().for_each(|warning| terminal::warn(warning));
     options.settings.store().as_ref().map(store::Store::open).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

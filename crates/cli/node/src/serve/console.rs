@@ -69,6 +69,16 @@ pub(super) fn in_node(service: Service) -> Pin<Box<dyn Future<Output = Result<()
     })
 }
 
+/// Why the node would run without its console, as far as its masking rules show it.
+pub(super) fn check(settings: &Settings) -> Option<String> {
+    settings.explicit("vltava.console.listener").filter(|it| !it.is_empty())?;
+    let mut pairs = settings.with_prefix("vltava.console.masking.");
+    pairs.iter_mut().for_each(|(key, _)| key.insert_str(0, "masking."));
+    set(&mut pairs, "bootstrap.servers", "localhost:9092");
+    let error = ConsoleConfig::from_properties(pairs).err()?;
+    Some(format!("the node would run without its console service: {error}"))
+}
+
 /// The key `NAME.url` for a service of this node.
 fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
     let mut listener = Listener::parse(urls.split(',').next()?).ok()?;
@@ -134,6 +144,17 @@ mod tests {
         let (settings, _) = terminal::config_file::load(None, &[listeners, further.to_owned()]).unwrap();
         let pairs = connection(&settings, &[(second.to_owned(), SocketAddr::from(([127, 0, 0, 1], 2)))]);
         pairs.iter().map(|(key, value)| format!("{key}={value} ")).collect()
+    }
+
+    #[test]
+    fn check_finds_a_misspelt_masking_key() {
+        let checked = |setting: &str| {
+            let keys =
+                ["listener=localhost:1", "masking.c.topics=pay", setting].map(|it| format!("vltava.console.{it}"));
+            check(&terminal::config_file::load(None, &keys).unwrap().0)
+        };
+        assert_eq!(checked("masking.c.fields=key"), None);
+        assert!(checked("masking.c.field=key").unwrap().contains("`masking.c.field` is unknown"));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The leader applies retention to the remote segments, deletes those that the log no longer uses, and reconciles its
 //! log start offset with the store.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use replicas::partition::{Mirrored, Tiered};
@@ -32,7 +33,15 @@ impl Leader<'_> {
                 .map_or(0, |(limits, end)| retained_from(&limits).min(end));
             // Nothing is known about the records in a gap at the start until the store was searched for them.
             if chain.covered_from(chain.log().start) > chain.log().start || tasks::now() < self.next_gap_search {
-                self.move_start(retained_from(&options).max(mirrored)).await?;
+                let start = retained_from(&options).max(mirrored);
+                if start > self.partition.log().log_start_offset() {
+                    // This can wait through an outage, in which an operator may raise the retention.
+                    self.remote.owner().await?;
+                    if !Arc::ptr_eq(&options, &self.partition.log().options()) {
+                        return Ok(true);
+                    }
+                }
+                self.move_start(start).await?;
             }
         }
         let (chain, is_tiered) = (self.chain()?, self.partition.log().is_tiered());
