@@ -26,11 +26,12 @@ def prepare(side: Side) -> Observations:
     tag, worker = side.tag, side.worker
     source = {"connector.class": "FileStreamSource", "file": f"{tag}-lines.txt", "topic": f"{tag}-lines"}
     append(side, 1)
+    # These come first, so that the copy follows all rebalances. Apache's worker can hang if it stops during one.
+    for state in ["PAUSED", "STOPPED"]:
+        worker.call("POST", "/connectors", {"name": f"{tag}-{state}", "config": source, "initial_state": state})
     worker.create(f"{tag}-lines", source)
     worker.create(f"{tag}-copy", {"connector.class": "FileStreamSink", "file": f"{tag}-copy.txt",
                                   "topics": f"{tag}-lines"})
-    for state in ["PAUSED", "STOPPED"]:
-        worker.call("POST", "/connectors", {"name": f"{tag}-{state}", "config": source, "initial_state": state})
     return {"files: copy": wait_for_copy(side, 1)}
 
 

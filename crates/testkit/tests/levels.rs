@@ -183,7 +183,7 @@ const REPLICAS: Layers = &[
 
 const CONTROLLER: Layers = &[&["kraft"], &["detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
-const OBJECT_STORAGE: Layers = &[&["catalog_topic"], &["remote"], &["tier", "topic_rules", "wal"]];
+const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 
 const BROKER: Layers = &[
     &["authentication", "authorization", "telemetry"],

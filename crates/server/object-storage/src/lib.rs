@@ -5,6 +5,7 @@
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 pub mod catalog_topic;
+mod producer_ids;
 pub mod remote;
 pub mod tier;
 pub mod topic_rules;

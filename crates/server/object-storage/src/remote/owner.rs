@@ -277,7 +277,7 @@ impl Remote {
         // An empty directory proves nothing, because it may be a mount point.
         let is_same = !is_server_implicit && claim.endpoint == self.store.endpoint() && !claim.url.starts_with("file:");
         // A restored cluster starts with empty disks and an empty catalog.
-        is_same && crate::wal::first_own_producer_id(&self.logs.cluster.image()) == 0
+        is_same && crate::producer_ids::first_own_producer_id(&self.logs.cluster.image()) == 0
     }
 
     /// A remote segment that may be the only copy of records which were not deleted.

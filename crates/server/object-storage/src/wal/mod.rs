@@ -49,6 +49,7 @@ use tiering::wal::Key;
 use tokio::time::Instant;
 use types::{Backoff, NodeId, Str};
 
+use crate::producer_ids::{RESTORED_PRODUCER_IDS, first_own_producer_id};
 use crate::remote::{Remote, RemoteError};
 
 /// A check of the bucket's owner counts for this long. A restore waits longer before it reads the bucket.
@@ -59,9 +60,6 @@ const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duratio
 const BACKGROUND_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
 /// The size of a test object. It takes several packets on any network.
 const PROBE_BYTES: usize = 32 << 10;
-/// A restore raises the next producer id to a multiple of this number, which no cluster reaches by itself. So the
-/// metadata shows that a cluster was restored, and which producers are older.
-const RESTORED_PRODUCER_IDS: i64 = 1 << 40;
 
 /// Why a round of background work has failed. It is repeated.
 #[derive(Debug, thiserror::Error)]
@@ -307,9 +305,4 @@ fn is_diskless(image: &ClusterImage, key: Key) -> bool {
 
 fn is_tiered(image: &ClusterImage, key: Key) -> bool {
     has_enabled(image, key, &["diskless.enable", "remote.storage.enable"])
-}
-
-/// The first producer id since the last restore; 0 if there was none.
-pub(crate) fn first_own_producer_id(image: &ClusterImage) -> i64 {
-    image.next_producer_id() / RESTORED_PRODUCER_IDS * RESTORED_PRODUCER_IDS
 }
