@@ -27,9 +27,12 @@ async fn worker(servers: &str, set: &[(&str, &str)]) -> Worker {
 }
 
 pub async fn start(directory: &Path) -> (TestBroker, Worker, Browser) {
+    // A failed task stays failed while a test reads the pages.
+    let (first, longest) = ("vltava.task.restart.backoff.ms", "vltava.task.restart.backoff.max.ms");
+    let set = [("vltava.allowed.directories", directory.to_str().unwrap()), (first, "3600000"), (longest, "3600000")];
     let broker = TestBroker::in_memory_with(&QUICK).await;
     let servers = broker.address().to_string();
-    let worker = worker(&servers, &[("vltava.allowed.directories", directory.to_str().unwrap())]).await;
+    let worker = worker(&servers, &set).await;
     let browser = support::start(&servers, &[("connect.url", worker.url())]).await;
     (broker, worker, browser)
 }
