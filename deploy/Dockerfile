@@ -1,7 +1,7 @@
 # An image that replaces apache/kafka: the same variables, paths and user id. See docs/containers.md.
 #
-#   docker build -f deploy/Dockerfile -t vltava:0.1.0 .
-#   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.1.0
+#   docker build -f deploy/Dockerfile -t vltava:0.2.0 .
+#   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.2.0
 FROM rust:1.95-alpine AS build
 RUN apk add --no-cache musl-dev make cmake perl clang
 WORKDIR /source

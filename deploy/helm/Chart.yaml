@@ -3,5 +3,5 @@ name: vltava
 description: A Vltava cluster, compatible with Apache Kafka
 type: application
 version: 0.3.0
-appVersion: 0.1.0
+appVersion: 0.2.0
 kubeVersion: ">=1.27.0-0"
