@@ -1,4 +1,4 @@
-# An image that replaces apache/kafka: the same variables, paths and user id. See docs/containers.md.
+# An image that replaces apache/kafka: the same variables, paths and user id. See docs/how-to/containers.md.
 #
 #   docker build -f deploy/Dockerfile -t vltava:0.2.0 .
 #   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.2.0

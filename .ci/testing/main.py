@@ -1,4 +1,4 @@
-"""Runs the linters and the tests. docs/testing.md describes the steps, and what they install.
+"""Runs the linters and the tests. docs/contributing/testing.md describes the steps, and what they install.
 
 Later steps still run after a failure. The exit code is 1 if any step failed. With CI=true, a skipped step or suite
 counts as a failure.

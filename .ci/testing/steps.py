@@ -1,4 +1,4 @@
-"""The steps of ./test: what each one runs, and when it is selected. docs/testing.md describes them."""
+"""The steps of ./test: what each one runs, and when it is selected. docs/contributing/testing.md describes them."""
 
 from __future__ import annotations
 

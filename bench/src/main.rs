@@ -6,7 +6,7 @@
 //!                          pages → quiet? → leg: topic → load between two looks at the meter → verify → delete
 //! ```
 //!
-//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `docs/benchmarks.md` the method. Apart from that,
+//! `rows.rs` is the table of everything that is measured, `loads/` does it, `raw/` is the client, `docs/explanation/benchmarks.md` the method. Apart from that,
 //! `authorizer.rs` measures decisions on access without any server.
 #![allow(
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values, and values.schema.json checks them.
+# docs/how-to/kubernetes.md explains these values, and values.schema.json checks them.
 
 image:
   repository: vltava
@@ -152,7 +152,7 @@ serviceMonitor:
   interval: 30s
   labels: {}
 
-# An alert for each condition (docs/conditions.md). It needs the Prometheus Operator, and serviceMonitor.enabled.
+# An alert for each condition (docs/reference/conditions.md). It needs the Prometheus Operator, and serviceMonitor.enabled.
 prometheusRule:
   enabled: false
   labels: {}

@@ -1,4 +1,4 @@
-"""The intended differences from Apache's worker and Debezium. docs/connect.md and docs/connectors/ describe them.
+"""The intended differences from Apache's worker and Debezium. The manual's pages on Connect describe them.
 
 A pattern matches the start of a line `CASE @PATH: APACHE != VLTAVA`.
 """

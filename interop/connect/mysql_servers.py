@@ -24,7 +24,7 @@ CLASSES = {"mysql": "io.debezium.connector.mysql.MySqlConnector",
 KINDS = (os.environ.get("MYSQL_KINDS") or ",".join(CLASSES)).split(",")
 # Apache's worker takes the directory `libs` in it as one plug-in.
 DEBEZIUM = {"plugin.path": APACHE.parent / "debezium-mysql"}
-MANUAL = ROOT / "docs/connectors/mysql.md"
+MANUAL = ROOT / "docs/reference/connectors/mysql.md"
 SERVER_IDS = itertools.count(1)
 
 

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/connect-tutorial.md. Only the ports are replaced."""
+"""Runs the commands of docs/tutorials/postgres-to-s3.md. Only the ports are replaced."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from harness.ports import reserve_port
 from harness.server import Server
 from harness.waiting import TIMEOUT_SECONDS
 
-PAGE = ROOT / "docs/connect-tutorial.md"
+PAGE = ROOT / "docs/tutorials/postgres-to-s3.md"
 
 
 def commands(ports: dict[str, int]) -> str:

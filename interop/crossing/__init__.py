@@ -1,1 +1,1 @@
-"""One seeded test that combines the features. docs/testing.md describes it."""
+"""One seeded test that combines the features. docs/contributing/testing.md describes it."""

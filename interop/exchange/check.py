@@ -383,7 +383,8 @@ def journey(kinds, signals, java, checks):
                 travel.go_on(name)
                 travel.check(f"{name}, as left")
                 if number + 1 < len(kinds):
-                    # After a kill Apache Kafka may skip the markers of a decided transaction, whoever wrote the files (docs/migration.md).
+                    # After a kill Apache Kafka may skip the markers of a decided transaction,
+                    # whoever wrote the files (docs/how-to/migration.md).
                     if (ends_with, kinds[number + 1]) != (signal.SIGKILL, "kafka"):
                         travel.decide_transactions()
                 else:

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/disaster-recovery.md on two Vltava clusters, and mirrors schemas and a tiered topic."""
+"""Runs the commands of docs/how-to/disaster-recovery.md on two clusters, and mirrors schemas and a tiered topic."""
 
 import re
 import urllib.request
@@ -13,7 +13,7 @@ from harness.topics import await_leaders
 from harness.waiting import wait_for
 from mirrors.support import await_end, batches, client_file, describe, run, vltava
 
-PAGE = ROOT / "docs/disaster-recovery.md"
+PAGE = ROOT / "docs/how-to/disaster-recovery.md"
 
 
 def page(address: str) -> str:

@@ -1,4 +1,4 @@
-"""Moves a live Apache Kafka cluster to Vltava node by node, and back, with the steps of docs/migration.md."""
+"""Moves a live Apache Kafka cluster to Vltava node by node, and back, with the steps of docs/how-to/migration.md."""
 
 import contextlib
 from dataclasses import dataclass

@@ -66,7 +66,7 @@ def copy_equals_the_source_under_kills(rig: Rig) -> None:
     orders.insert_one(generator.every_value("copied"))
     generator.changes(orders, 30)
     create_topic(rig.node, "mongo.shop.orders", 3)
-    page = (ROOT / "docs/connectors/mongodb.md").read_text()
+    page = (ROOT / "docs/reference/connectors/mongodb.md").read_text()
     for text in re.findall(r"```json\n(.*?)```", page, re.DOTALL):
         example = json.loads(text)
         rig.worker.create(example["name"], example["config"] | {"connection.uri": rig.mongo.uri})

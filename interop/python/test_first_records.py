@@ -13,7 +13,7 @@ from harness.ports import reserve_port
 from harness.server import Server
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 
-PAGES = [ROOT / "README.md", ROOT / "docs/clients.md"]
+PAGES = [ROOT / "README.md", ROOT / "docs/reference/clients.md"]
 USUAL = "localhost:9092"
 # A consumer prints the first record of the topic, and a producer the position of its own.
 EXPECTED = {"python": "b'hello'", "java": "first-0@"}

@@ -34,7 +34,8 @@ def consumer(group=None):
 def subscribe(member, topic):
     """Subscribes, and has the metadata of the subscription before the first poll joins the group.
 
-    A leader that gets it later joins once more, and never takes its partitions if a poll ends during that (docs/compatibility.md).
+    A leader that gets it later joins once more, and never takes its partitions if a poll ends during that
+    (docs/reference/compatibility.md).
     """
     member.subscribe([topic])
     eventually("the topic is known", member.topics, lambda topics: topic in topics)

@@ -1,4 +1,4 @@
-"""Vltava's commands for queues: the page docs/queues.md, `consume --share`, `groups`, and Kafka's share tools."""
+"""Vltava's commands for queues: docs/how-to/queues.md, `consume --share`, `groups`, and Kafka's share tools."""
 
 import json
 import os
@@ -19,14 +19,14 @@ from tools import compare
 
 
 def check_page(nodes: Cluster, report: Callable[[str], None]) -> None:
-    page = (ROOT / "docs/queues.md").read_text()
+    page = (ROOT / "docs/how-to/queues.md").read_text()
     script = f'vltava() {{ "{VLTAVA}" "$@"; }}\n' + "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
     environment = {"PATH": os.environ["PATH"], "HOME": str(nodes.folder), "VLTAVA_BOOTSTRAP_SERVER": nodes.bootstrap}
     done = subprocess.run(["bash", "-e", "-c", script], env=environment, capture_output=True, text=True, check=False,
                           timeout=TIMEOUT_SECONDS)
     shown = re.findall(r"```text\n(.*?)```", page, re.DOTALL)
     expect(done.returncode == 0 and all(block in done.stdout for block in shown), done.stdout + done.stderr)
-    report("the commands of docs/queues.md print what it shows")
+    report("the commands of docs/how-to/queues.md print what it shows")
 
 
 def reject(queue: Queue, count: int) -> None:

@@ -39,7 +39,7 @@ def site(name, folder, settings=None):
 
 def commands(page, text):
     """The first block of a page that has this text."""
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
+    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/how-to" / page).read_text(), re.DOTALL)
     return next(block for block in blocks if text in block)
 
 

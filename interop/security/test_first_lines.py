@@ -1,4 +1,4 @@
-"""Runs the quick start of docs/security.md. The Java client and librdkafka then use the files that it has made.
+"""Runs the quick start of docs/how-to/security.md. The Java client and librdkafka then use the files that it has made.
 
 `crates/cli/cli/tests/first_lines.rs` does the same with Vltava's client.
 """
@@ -16,7 +16,7 @@ from harness.ports import reserve_ports
 from harness.server import log_tail
 from harness.waiting import TIMEOUT_SECONDS, becomes_true
 
-PAGE = ROOT / "docs/security.md"
+PAGE = ROOT / "docs/how-to/security.md"
 SERVE = "vltava serve server.properties"
 CLIENTS = {"kafka-clients", "librdkafka"}
 

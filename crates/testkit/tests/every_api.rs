@@ -10,7 +10,7 @@ use testkit::{Client, TestBroker};
 use wire::{ApiKey, ApiVersionsRequest, Request, Sample, Sampler};
 
 /// The page that says what is served.
-const PAGE: &str = include_str!("../../../docs/compatibility.md");
+const PAGE: &str = include_str!("../../../docs/reference/compatibility.md");
 /// Samples of one version of one API.
 const SAMPLES: u64 = 6;
 

@@ -2,7 +2,7 @@
 {{- $name := include "vltava.name" . -}}
 {{- $new := include "vltava.peering" . | fromJson -}}
 {{- $uses := first $new.listeners -}}
-{{- $then := "Wait until each step has reached all pods; see docs/kubernetes.md" -}}
+{{- $then := "Wait until each step has reached all pods; see docs/how-to/kubernetes.md" -}}
 {{- $passwordsInUse := list -}}
 {{- $pods := include "vltava.installedPods" . | fromJson -}}
 
@@ -30,7 +30,7 @@
 {{- range $role, $set := include "vltava.sets" . | fromYaml -}}
   {{- with (include "vltava.lookup" (list $ "apps/v1" "StatefulSet" (printf "%s-%s" $name $role)) | fromJson).spec -}}
     {{- $claim := (first .volumeClaimTemplates).spec -}}
-    {{- $orphan := printf "run `kubectl delete statefulset %s-%s --cascade=orphan`, and upgrade again; see docs/kubernetes.md" $name $role -}}
+    {{- $orphan := printf "run `kubectl delete statefulset %s-%s --cascade=orphan`, and upgrade again; see docs/how-to/kubernetes.md" $name $role -}}
     {{- if ne (include "vltava.bytes" $claim.resources.requests.storage) (include "vltava.bytes" (get $.Values $set.values).volumeSize) -}}
       {{- fail (printf "%s.volumeSize is %s, and a StatefulSet cannot change it. Enlarge each claim, %s" $set.values $claim.resources.requests.storage $orphan) -}}
     {{- else if ne ($claim.storageClassName | default "") $.Values.storageClass -}}
@@ -50,7 +50,7 @@
     {{- if not $pod.isReady -}}
       {{- $down = $id -}}
     {{- else if and $down (ne $pod.revision $revision) -}}
-      {{- fail (printf "%s is not ready, and this upgrade would also stop %s. Wait until it is ready. If it needs the new values, upgrade with updateStrategy=OnDelete and delete it; see docs/kubernetes.md" $down $id) -}}
+      {{- fail (printf "%s is not ready, and this upgrade would also stop %s. Wait until it is ready. If it needs the new values, upgrade with updateStrategy=OnDelete and delete it; see docs/how-to/kubernetes.md" $down $id) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

@@ -27,9 +27,9 @@ pub enum Client {
     Librdkafka,
     /// Apache Kafka's Java client.
     Java,
-    /// librdkafka with the settings that `docs/clients.md` recommends.
+    /// librdkafka with the settings that `docs/reference/clients.md` recommends.
     TunedLibrdkafka,
-    /// The Java client with the settings that `docs/clients.md` recommends.
+    /// The Java client with the settings that `docs/reference/clients.md` recommends.
     TunedJava,
     /// `vltava-client`.
     Vltava,

@@ -5,7 +5,7 @@ use crate::{Kind, Source, table};
 /// Selects every scraped series. The chart replaces it with the labels of its own pods.
 const SCOPE: &str = "job!=\"\"";
 
-/// The tables of `docs/conditions.md`.
+/// The tables of `docs/reference/conditions.md`.
 pub fn manual() -> String {
     let mut text = String::new();
     for (title, kinds) in table::FAMILIES {

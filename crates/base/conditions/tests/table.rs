@@ -20,7 +20,7 @@ fn check(name: &str, generate: impl Fn(&str) -> String) {
 #[test]
 fn manual_lists_every_condition() {
     const START: &str = "<!-- Generated from crates/base/conditions/src/table. -->";
-    check("docs/conditions.md", |page| {
+    check("docs/reference/conditions.md", |page| {
         let (before, _) = page.split_once(START).expect("the page marks the start of the list");
         format!("{before}{START}\n\n{}\n", conditions::manual().trim_end())
     });

@@ -1,4 +1,4 @@
-//! The documentation of every key, written from the table: `docs/configuration.md`.
+//! The documentation of every key, written from the table: `docs/reference/configuration.md`.
 
 use crate::key::{Acted, DefaultValue, Importance, Key, Scope, Update, Valid};
 use crate::table::FAMILIES;

@@ -86,7 +86,7 @@ pub const FAMILIES: &[Family] = &[
     },
     Family {
         title: "Object store",
-        words: "The [object store](object-storage.md), diskless topics and the backup. These keys exist only in Vltava.",
+        words: "The [object store](../how-to/object-storage.md), diskless topics and the backup. These keys exist only in Vltava.",
         keys: broker::store::KEYS,
     },
     Family {

@@ -8,7 +8,7 @@ use config::service::{Table, console, http, registry, streams};
 
 /// Compares a page with what `generate` makes of its current text.
 fn check(name: &str, generate: impl Fn(&str) -> String) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference").join(name);
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     let page = generate(&written);
     if std::env::var("UPDATE_DOCS").is_ok_and(|value| value == "1") {
@@ -17,7 +17,7 @@ fn check(name: &str, generate: impl Fn(&str) -> String) {
     let difference = page.lines().zip(written.lines()).find(|(table, file)| table != file);
     assert!(
         page == written,
-        "docs/{name} is out of date; UPDATE_DOCS=1 writes it again. First difference: {difference:?}"
+        "docs/reference/{name} is out of date; UPDATE_DOCS=1 writes it again. First difference: {difference:?}"
     );
 }
 

@@ -1,4 +1,4 @@
-//! docs/security.md leads from nothing to a secured node: its lines are run as they stand there.
+//! docs/how-to/security.md leads from nothing to a secured node: its lines are run as they stand there.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use testkit::free_port;
 
-const PAGE: &str = include_str!("../../../../docs/security.md");
+const PAGE: &str = include_str!("../../../../docs/how-to/security.md");
 const SERVE: &str = "vltava serve server.properties";
 
 /// What alice may do with the topic she was given, and with another one.

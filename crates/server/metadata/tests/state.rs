@@ -44,7 +44,7 @@ fn every_internal_topic_has_a_row() {
 #[test]
 fn manual_has_the_table() {
     let marker = "<!-- Generated from crates/server/metadata/src/state/table.rs. -->\n\n";
-    let page = path("docs/cluster-state.md");
+    let page = path("docs/explanation/cluster-state.md");
     let written = read(&page);
     let (before, rest) = written.split_once(marker).expect("the page marks the start of the table");
     let (_, after) = rest.split_once("\n\n").expect("text follows the table");
@@ -52,5 +52,5 @@ fn manual_has_the_table() {
     if std::env::var("UPDATE_DOCS").is_ok_and(|value| value == "1") {
         return std::fs::write(&page, &generated).expect("the file can be written");
     }
-    assert!(generated == written, "docs/cluster-state.md is out of date; UPDATE_DOCS=1 writes it again");
+    assert!(generated == written, "docs/explanation/cluster-state.md is out of date; UPDATE_DOCS=1 writes it again");
 }

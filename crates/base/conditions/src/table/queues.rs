@@ -3,7 +3,7 @@
 use crate::Kind;
 
 kinds! {
-    /// A share group's [dead letter topic](queues.md#when-dead-letters-cannot-be-written) does not exist. Its letters wait.
+    /// A share group's [dead letter topic](../how-to/queues.md#when-dead-letters-cannot-be-written) does not exist. Its letters wait.
     DEAD_LETTER_TOPIC_MISSING = Kind::error("dead-letter-topic-missing")
         .problem("dead letters of group {group} cannot be written to {target}")
         .remedy("run `vltava topics create {target} --config errors.deadletterqueue.group.enable=true`");
@@ -56,7 +56,7 @@ kinds! {
         .cause("share.version is below 2")
         .remedy("run `vltava features upgrade share.version=2`");
 
-    /// Retention or DeleteRecords has [removed records](queues.md#deleted-records) before a share group had finished them.
+    /// Retention or DeleteRecords has [removed records](../how-to/queues.md#deleted-records) before a share group had finished them.
     SHARE_RECORDS_DELETED = Kind::error("share-records-deleted")
         .problem("records of {topic} were deleted before group {group} had processed them")
         .remedy(

@@ -3,7 +3,7 @@
 use crate::Kind;
 
 kinds! {
-    /// The cluster has a backup, but a topic with [a service's or an application's state](cluster-state.md) is not in it.
+    /// The cluster has a backup, but a topic with [a service's or an application's state](../explanation/cluster-state.md) is not in it.
     STATE_NOT_BACKED_UP = Kind::warning("state-not-backed-up")
         .problem("a restore would lose records of a topic that holds state")
         .remedy(
@@ -11,7 +11,7 @@ kinds! {
              or accept the loss by setting diskless.enable=false",
         );
 
-    /// A mirror copies a group's offsets, but not [a topic that the group's application needs](cluster-state.md#mirrors).
+    /// A mirror copies a group's offsets, but not [a topic that the group's application needs](../explanation/cluster-state.md#mirrors).
     STATE_NOT_MIRRORED = Kind::warning("state-not-mirrored")
         .problem("mirror {mirror} does not copy a topic that holds state")
         .remedy(
@@ -19,7 +19,7 @@ kinds! {
              topic to topics.exclude",
         );
 
-    /// A mirror cannot copy [a group's configs](cluster-state.md#mirrors), such as a queue's dead letter topic.
+    /// A mirror cannot copy [a group's configs](../explanation/cluster-state.md#mirrors), such as a queue's dead letter topic.
     GROUP_CONFIGS_NOT_MIRRORED = Kind::warning("group-configs-not-mirrored")
         .problem("mirror {mirror} cannot copy a group's configs")
         .remedy("correct this, or set them here, as in `vltava configs alter --group {group} --set {setting}`");

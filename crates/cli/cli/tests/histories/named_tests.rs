@@ -1,4 +1,4 @@
-//! Each row of the tables in `docs/durability.md` names tests, and these exist.
+//! Each row of the tables in `docs/explanation/durability.md` names tests, and these exist.
 #![allow(clippy::disallowed_methods, reason = "the test reads the repository")]
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ fn collect_tests(path: &Path, names: &mut BTreeSet<String>) {
 fn every_durability_guarantee_names_a_test_that_exists() {
     let (crates, mut tests) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), BTreeSet::new());
     collect_tests(&crates, &mut tests);
-    let page = std::fs::read_to_string(crates.join("../docs/durability.md")).expect("the page exists");
+    let page = std::fs::read_to_string(crates.join("../docs/explanation/durability.md")).expect("the page exists");
     let tables = page.split("\n\n").filter(|block| block.starts_with('|'));
     let rows: Vec<&str> = tables.flat_map(|table| table.lines().skip(2)).collect();
     assert!(!rows.is_empty());

@@ -98,7 +98,7 @@ fn example(address: &str, protocol: SecurityProtocol) -> String {
     // The program of this very node needs no further installation; the file holds what a Java client would be given.
     format!(
         "  echo hello | vltava produce first --bootstrap-server {address} --command-config client.properties\nIn \
-         client.properties, set security.protocol={protocol} and the related properties: see docs/security.md."
+         client.properties, set security.protocol={protocol} and the related properties: see docs/how-to/security.md."
     )
 }
 

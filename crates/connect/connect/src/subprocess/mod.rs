@@ -1,5 +1,5 @@
 //! Connectors in other languages. Each task is a process that exchanges JSON lines with the worker on its standard
-//! input and output. docs/connectors/custom.md specifies the protocol.
+//! input and output. docs/reference/connectors/custom.md specifies the protocol.
 //!
 //! The command comes only from a manifest in the operator's directory. A connector's configuration reaches the process
 //! as data on standard input, never as arguments or environment variables.

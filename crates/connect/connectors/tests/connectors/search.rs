@@ -14,7 +14,7 @@ use crate::sinks::{plain, record, records, rejected, sink, start, typed};
 
 /// A task with the configuration of the manual, and further keys.
 async fn task(url: &str, extra: &[(&str, &str)]) -> (Arc<TestHost>, Box<dyn SinkTask>) {
-    let page = include_str!("../../../../../docs/connectors/elasticsearch.md");
+    let page = include_str!("../../../../../docs/reference/connectors/elasticsearch.md");
     let example: Value = page.split("```").nth(1).unwrap().trim_start_matches("json").parse().unwrap();
     let mut config =
         Vec::from_iter(example["config"].as_object().unwrap().iter().map(|(key, it)| (&**key, it.as_str().unwrap())));

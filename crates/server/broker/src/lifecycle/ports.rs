@@ -145,7 +145,7 @@ pub(super) fn exposures(settings: &Settings, addresses: &[(String, SocketAddr)])
     let reached = all.filter(|(_, (_, address))| !address.ip().to_canonical().is_loopback());
     let told = reached.filter_map(|(listener, (name, address))| {
         let exposure = exposure::of(settings, listener)?;
-        Some(format!("listener {name} on {address}: {exposure}; see docs/security.md"))
+        Some(format!("listener {name} on {address}: {exposure}; see docs/how-to/security.md"))
     });
     told.collect()
 }

@@ -78,7 +78,7 @@ impl ConsoleConfig {
         }
     }
 
-    /// Reads the keys that docs/console.md lists. Also returns a warning for each key that has no effect.
+    /// Reads the keys that docs/reference/console.md lists. Also returns a warning for each key that has no effect.
     pub fn from_properties<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(ConsoleConfig, Vec<String>), ConfigError> {

@@ -58,7 +58,7 @@ pub(super) fn check(
             errors.extend(unknown_listener(&key, settings).or_else(|| unknown_key(&key, warnings)).map(|cause| {
                 format!(
                     "{name} looks like a security setting, but {cause}. The node does not start without it: correct \
-                     or remove the variable (see docs/containers.md)"
+                     or remove the variable (see docs/how-to/containers.md)"
                 )
             }));
         }
