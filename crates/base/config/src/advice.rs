@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::error::{ConfigError, Warning};
 use crate::key::Kind;
+use crate::secrets::is_secret_name;
 use crate::settings::{Settings, base_key};
+use crate::units::{self, COMMENT_ADVICE};
 use crate::value::list;
 
 /// The keys that name directories which the node creates.
@@ -46,7 +48,7 @@ pub(crate) fn zookeeper_mode(explicit: &BTreeMap<String, String>) -> Option<Conf
 pub(crate) fn doubtful_values(explicit: &BTreeMap<String, String>) -> Vec<Warning> {
     let doubt = |(key, value): (&String, &String)| {
         let advice = match key.as_str() {
-            _ if has_comment(key, value) => "the text after # is part of the value; a comment needs a line of its own",
+            _ if has_comment(key, value) => COMMENT_ADVICE,
             "listener.security.protocol.map" => conflicting_protocols(value)?,
             key if DIRECTORY_KEYS.contains(&key) => list(value).iter().find_map(|path| doubtful_path(path))?,
             _ => return None,
@@ -56,8 +58,16 @@ pub(crate) fn doubtful_values(explicit: &BTreeMap<String, String>) -> Vec<Warnin
     explicit.iter().filter_map(doubt).collect()
 }
 
+/// A warning for each value that seems to have a comment behind it, in a file other than a node's.
+pub fn comments_behind_values(pairs: &[(String, String)]) -> Vec<Warning> {
+    let commented = pairs.iter().filter(|(key, value)| has_comment(key, value));
+    commented.map(|(key, _)| Warning::Doubtful { key: key.clone(), advice: COMMENT_ADVICE.to_owned() }).collect()
+}
+
+/// A password may contain anything.
 fn has_comment(key: &str, value: &str) -> bool {
-    base_key(key).is_some_and(|key| key.kind != Kind::Password) && (value.contains(" #") || value.contains("\t#"))
+    let is_secret = || base_key(key).map_or_else(|| is_secret_name(key), |key| key.kind == Kind::Password);
+    units::has_comment(value) && !is_secret()
 }
 
 fn doubtful_path(path: &str) -> Option<&'static str> {
@@ -161,6 +171,17 @@ mod tests {
             let line = format!("listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT{end}");
             assert_eq!(settings(&line).unwrap().1, settings("").unwrap().1);
         }
+    }
+
+    #[test]
+    fn file_may_have_units_and_errors_name_the_mistake() {
+        let (node, _) = settings("log.retention.ms=7d\nlog.segment.bytes=64MiB").unwrap();
+        assert_eq!((node.retention_ms(), node.explicit("log.segment.bytes")), (604_800_000, Some("67108864")));
+        for line in ["num.partitions=3 # few", "compression.type=lz4 # fast", "log.preallocate=true\t# yes"] {
+            assert!(settings(line).unwrap_err()[0].to_string().ends_with(COMMENT_ADVICE), "{line}");
+        }
+        let warnings = comments_behind_values(&pairs("topic=a # b\nconnection.password=a #b"));
+        assert_eq!(warnings.iter().map(Warning::key).collect::<Vec<_>>(), ["topic"]);
     }
 
     #[test]

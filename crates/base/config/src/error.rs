@@ -91,7 +91,11 @@ impl ConfigError {
 
     pub(crate) fn invalid(key: &Key, value: &str, allowed: impl Into<String>) -> ConfigError {
         let value = if key.is_sensitive() { MASK } else { value };
-        ConfigError::Invalid { key: key.name.to_owned(), value: value.to_owned(), allowed: allowed.into() }
+        let allowed = match crate::units::mistake(key.name, value) {
+            Some(mistake) => format!("{}: {mistake}", allowed.into()),
+            None => allowed.into(),
+        };
+        ConfigError::Invalid { key: key.name.to_owned(), value: value.to_owned(), allowed }
     }
 
     /// The same mistake of a key that is read like another one, such as one with a listener's prefix.

@@ -9,6 +9,7 @@
 //! | encodings and line ends of all text files | `text/` |
 //! | the file's syntax | `properties.rs`; variables in it, `providers.rs` |
 //! | the checked values of a node | `settings.rs`, of one listener `listener_value.rs`, with the rules between keys in `checks.rs` and `listeners.rs` |
+//! | sizes, durations and times with units | `units.rs` |
 //! | warnings about values that are valid but doubtful | `advice.rs` |
 //! | which share of the node's memory a limit has | `memory.rs` |
 //! | the object store, and tiered and diskless topics | `store/`, `remote_options.rs` |
@@ -45,9 +46,11 @@ mod table;
 pub mod text;
 mod topic;
 mod topic_options;
+pub mod units;
 mod valid;
 mod value;
 
+pub use advice::comments_behind_values;
 pub use docs::markdown;
 pub use dynamic::{check_supported, is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
 pub use error::{ConfigError, Warning};

@@ -11,10 +11,11 @@ pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
     nearest_of(keys(scope).map(|key| key.name), name)
 }
 
-/// The one of these names that is nearest to `name`, if three edits or fewer lead to it.
+/// The one of these names that is nearest to `name`, if three edits or fewer lead to it and leave half of it.
 pub fn nearest_of<'a>(names: impl Iterator<Item = &'a str>, name: &str) -> Option<&'a str> {
     names
         .filter_map(|known| Some((distance(name.as_bytes(), known.as_bytes())?, known)))
+        .filter(|(distance, known)| 2 * distance <= name.len().max(known.len()))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, known)| known)
 }
@@ -55,6 +56,7 @@ mod tests {
     fn something_else_is_not_taken_for_a_key() {
         assert_eq!(nearest(Scope::Broker, "my.very.own.plugin.key"), None);
         assert_eq!(nearest(Scope::Broker, ""), None);
+        assert_eq!(nearest_of(["key", "value"].into_iter(), "id"), None);
     }
 
     #[test]

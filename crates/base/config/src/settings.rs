@@ -57,7 +57,8 @@ impl Settings {
     /// Checks a file's settings. Of a key given twice the last one counts. The warnings are about keys that are not
     /// known or have no effect; the errors are all that could be found.
     pub fn from_properties(pairs: &[(String, String)]) -> Result<(Settings, Vec<Warning>), Vec<ConfigError>> {
-        let explicit: BTreeMap<String, String> = pairs.iter().cloned().collect();
+        let explicit: BTreeMap<String, String> =
+            pairs.iter().map(|(key, value)| (key.clone(), crate::units::plain(key, value))).collect();
         if let Some(error) = advice::zookeeper_mode(&explicit) {
             return Err(vec![error]);
         }

@@ -179,10 +179,12 @@ impl Key {
             _ => return choose(value, &self.choices),
         };
         let range = self.range.as_ref().unwrap_or(&integers);
-        match value.parse::<i64>() {
-            Ok(number) if range.contains(&number) && integers.contains(&number) => Ok(value.to_owned()),
-            _ => Err(format!("`{value}` is not a whole number from {} to {}", range.start(), range.end())),
+        let plain = ::config::units::plain(&self.name, value);
+        if plain.parse::<i64>().is_ok_and(|number| range.contains(&number) && integers.contains(&number)) {
+            return Ok(plain);
         }
+        let mistake = ::config::units::mistake(&self.name, &plain).map(|it| format!(": {it}")).unwrap_or_default();
+        Err(format!("`{value}` is not a whole number from {} to {}{mistake}", range.start(), range.end()))
     }
 }
 
@@ -294,6 +296,14 @@ impl Debug for Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_may_have_a_unit() {
+        let key = Key::new("poll.interval.ms", KeyType::Int, "");
+        assert_eq!(key.check("5m"), Ok("300000".to_owned()));
+        assert!(key.check("30d").is_err(), "it exceeds an int");
+        assert!(key.check("5,000").unwrap_err().ends_with("without thousands separators"));
+    }
 
     #[test]
     fn values_are_checked_and_defaults_filled_in() {

@@ -1,5 +1,7 @@
 //! Sizes with units, such as `1.5 GiB`, in arguments and in tables.
 
+pub use config::units::{bytes as parse, is_size_key};
+
 const BINARY_UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
 /// A size in the largest binary unit that it reaches, with at most one decimal.
@@ -7,40 +9,6 @@ pub fn format(bytes: u64) -> String {
     let power = (bytes.max(1).ilog2() / 10) as usize;
     let number = format!("{:.1}", bytes as f64 / 1024_f64.powi(power as i32));
     format!("{} {}", number.trim_end_matches(".0"), BINARY_UNITS[power])
-}
-
-/// The bytes of `4096`, `64KiB` or `1.5 GB`. KB, MB, GB and TB are powers of 1000. KiB, Ki and K are 1024, as in Java.
-pub fn parse(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic()).unwrap_or(text.len()));
-    let unit = unit.to_ascii_lowercase();
-    let factor = match unit.as_bytes() {
-        [] | [b'b'] => 1,
-        [prefix, rest @ ..] => {
-            let power = b"kmgtp".iter().position(|known| known == prefix)? as u32 + 1;
-            match rest {
-                [] | [b'i'] | [b'i', b'b'] => 1024_u128.pow(power),
-                [b'b'] => 1000_u128.pow(power),
-                _ => return None,
-            }
-        }
-    };
-    let (whole, decimals) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), ""));
-    // `1.000` may mean one thousand, so three decimals are rejected.
-    if decimals.len() > 2 || (factor == 1 && !decimals.is_empty()) {
-        return None;
-    }
-    let digits: u64 = format!("{whole}{decimals}").parse().ok()?;
-    u64::try_from(u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32)).ok()
-}
-
-/// True if the values of this broker, topic, client or quota key are bytes, or bytes per second.
-pub fn is_size_key(key: &str) -> bool {
-    let others = ["batch.size", "buffer.memory", "max.request.size", "log.cleaner.dedupe.buffer.size"];
-    key.split(['.', '_']).any(|word| matches!(word, "bytes" | "byte"))
-        || key.ends_with(".throttled.rate")
-        || key.ends_with(".buffer.size")
-        || others.contains(&key)
 }
 
 /// The value of a key as it is displayed: on a terminal, a large size is followed by its short form.

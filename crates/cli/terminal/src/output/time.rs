@@ -1,9 +1,9 @@
 //! Times and durations as people write them (ISO 8601). Times are printed in UTC.
 
-use jiff::civil::{DateTime, Time};
-use jiff::fmt::temporal::Pieces;
+pub use config::units::{date_ms as parse, duration_ms as parse_duration};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use jiff::{Span, SpanRelativeTo, Timestamp};
 use vltava_client::TimestampType;
 
 /// The date and time in UTC. A time beyond the years -9999 to 9999 becomes the nearest one within them.
@@ -15,41 +15,6 @@ pub fn in_utc(timestamp_ms: i64) -> DateTime {
 /// `2026-01-31T12:00:00.000Z` for Unix milliseconds. A number beyond the calendar is printed as it is.
 pub fn format(timestamp_ms: i64) -> String {
     Timestamp::from_millisecond(timestamp_ms).map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
-}
-
-/// The Unix milliseconds of `YYYY-MM-DD[THH:MM[:SS[.sss]]]`, followed by an offset (`Z`, `+02:00`), a time zone
-/// (`[Europe/Prague]`) or neither. The default is UTC, as in Kafka's tools.
-pub fn parse(text: &str) -> Option<i64> {
-    let pieces = Pieces::parse(text).ok()?;
-    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-    let time = match (pieces.to_numeric_offset(), pieces.to_time_zone().ok()?) {
-        (None, Some(zone)) => zone.to_timestamp(local),
-        (offset, _) => offset.unwrap_or(Offset::UTC).to_timestamp(local),
-    };
-    time.ok().map(Timestamp::as_millisecond)
-}
-
-/// The milliseconds of a duration in weeks or smaller units: `P1DT2H3M4.5S`, `-P7D`, `1h30m`.
-pub fn parse_duration(text: &str) -> Option<i64> {
-    let Ok(span) = text.parse::<Span>() else { return parse_signed_parts(text) };
-    i64::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis()).ok()
-}
-
-/// Java's `Duration` also allows a sign on each part, as in `PT1H-30M`. ISO 8601 does not.
-fn parse_signed_parts(text: &str) -> Option<i64> {
-    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let parts = text.strip_prefix(['P', 'p']).filter(|parts| parts.contains(['-', '+']))?;
-    let (mut prefix, mut total) = ("P", 0_i64);
-    for part in parts.split_inclusive(|character: char| character.is_ascii_alphabetic()) {
-        if part.eq_ignore_ascii_case("T") {
-            prefix = "PT";
-            continue;
-        }
-        let amount = part.strip_prefix(['-', '+']).unwrap_or(part);
-        let ms = parse_duration(&format!("{prefix}{}", Some(amount).filter(|it| !it.contains(['-', '+']))?))?;
-        total = total.checked_add(if part.starts_with('-') { -ms } else { ms })?;
-    }
-    total.checked_mul(sign)
 }
 
 /// Kafka's name of a timestamp type.

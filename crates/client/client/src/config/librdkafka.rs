@@ -53,7 +53,8 @@ pub(super) const WITHOUT_EFFECT: &[&str] = &[
 /// counts. The `from_properties` functions call this; use it to merge settings from several sources first.
 pub fn with_java_names<K: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(String, String)> {
     let pairs: Vec<(K, V)> = pairs.into_iter().collect();
-    translate(&pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect::<Vec<_>>())
+    let pairs: Vec<(&str, &str)> = pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
+    config::units::all_plain(translate(&pairs))
 }
 
 fn translate(pairs: &[(&str, &str)]) -> Vec<(String, String)> {

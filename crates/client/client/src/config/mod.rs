@@ -224,7 +224,10 @@ fn read<T: Setting>(key: &str, text: &str) -> Result<T, ConfigError> {
     T::parse(text).ok_or_else(|| ConfigError::Invalid {
         key: key.to_owned(),
         value: text.to_owned(),
-        expected: T::EXPECTED.to_owned(),
+        expected: match config::units::mistake(key, text) {
+            Some(mistake) => format!("{}: {mistake}", T::EXPECTED),
+            None => T::EXPECTED.to_owned(),
+        },
     })
 }
 
@@ -242,6 +245,15 @@ mod tests {
         assert_eq!(warnings[0].to_string(), "the key `retry.backof.ms` is unknown: did you mean `retry.backoff.ms`?");
         assert_eq!(warnings[1], KeyWarning::WithoutEffect("ssl.protocol".to_owned()));
         assert_eq!(warnings[2].to_string(), "the key `zzzzz` is unknown");
+    }
+
+    #[test]
+    fn durations_and_sizes_may_have_units() {
+        let pairs = [("bootstrap.servers", "a:1"), ("linger.ms", "1s"), ("batch.size", "1MiB")];
+        let (with_units, _) = ProducerConfig::from_properties(pairs).expect("valid");
+        let pairs = [("bootstrap.servers", "a:1"), ("linger.ms", "1000"), ("batch.size", "1048576")];
+        let (plain, _) = ProducerConfig::from_properties(pairs).expect("valid");
+        assert_eq!(format!("{with_units:?}"), format!("{plain:?}"));
     }
 
     const JAVA: &str = include_str!("java.tsv");

@@ -1,25 +1,11 @@
 //! The times that users type, and the timestamps of records.
 
-use jiff::civil::Time;
-use jiff::fmt::temporal::Pieces;
-use jiff::tz::Offset;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 
 /// Milliseconds since 1970 for such a number, for `YYYY-MM-DD[THH:MM[:SS[.sss]]]` with an optional offset (the default
 /// is UTC), or for an age such as `15m` or `2 days ago`.
 pub(super) fn parse(text: &str) -> Option<i64> {
-    let text = text.trim();
-    let milliseconds = if let Ok(number) = text.parse() {
-        number
-    } else if let Ok(pieces) = Pieces::parse(text) {
-        let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-        pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(local).ok()?.as_millisecond()
-    } else {
-        let age = text.parse::<Span>().ok()?.abs().to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        runtime::Clock::system().now_ms().saturating_sub(age.as_millis().try_into().ok()?).max(0)
-    };
-    // ListOffsets gives negative timestamps other meanings.
-    (milliseconds >= 0).then_some(milliseconds)
+    config::units::time_ms(text, runtime::Clock::system().now_ms()).filter(|milliseconds| *milliseconds >= 0)
 }
 
 /// `2026-01-31T12:00:00.000Z`. A record without a timestamp gives an empty text, and one beyond the calendar its number.

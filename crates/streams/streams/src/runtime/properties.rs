@@ -44,8 +44,8 @@ impl StreamsConfig {
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(StreamsConfig, Vec<KeyWarning>), ConfigError> {
-        let pairs: Vec<(K, V)> = pairs.into_iter().collect();
-        read(pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref().trim())).collect())
+        let pairs = ::config::units::all_plain(pairs);
+        read(pairs.iter().map(|(key, value)| (key.as_str(), value.trim())).collect())
     }
 
     /// Returns false if the key is not one of Streams.
