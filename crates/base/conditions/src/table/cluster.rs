@@ -41,7 +41,7 @@ kinds! {
         .source(Cluster(Some("kafka_server_replicamanager_underreplicatedpartitions{} > 0")))
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
-    /// A log directory is [offline](../how-to/operating.md#disk-failure).
+    /// A log directory is [offline](../how-to/replace-a-disk.md#disk-failure).
     DISK_FAILED = Kind::error("disk-failed")
         .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount{} > 0")))
         .remedy("repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`");
@@ -51,7 +51,7 @@ kinds! {
         .source(Cluster(None))
         .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");
 
-    /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](../how-to/operating.md#disk-full).
+    /// A log directory has less than 10% free. The alert fires at [`vltava.disk.warn.bytes`](../how-to/replace-a-disk.md#disk-full).
     DISK_LOW = Kind::warning("disk-low")
         .source(Cluster(Some("vltava_log_directory_marks_passed{} > 0")))
         .remedy("enlarge the disk, lower retention.bytes or retention.ms, or run `vltava cluster rebalance`");

@@ -6,13 +6,13 @@ const RECOVER: &str = "read the copy with `vltava log dump --records {path}`; if
      `vltava log resend {path}` on one of the brokers that have a copy; then run `rm -r {path}`";
 
 kinds! {
-    /// A replica is [corrupt](../how-to/operating.md#corruption) and not repaired yet.
+    /// A replica is [corrupt](../explanation/replicas.md#corruption) and not repaired yet.
     CORRUPT_LOG = Kind::error("corrupt-log")
         .problem("{reporter} has corrupt logs")
         .cause("no other replica has supplied the records yet")
         .remedy("start all replicas; if this stays, run `vltava log verify {path}` and restore a backup");
 
-    /// A broker has a copy of committed records that it [truncated](../how-to/cluster.md#truncated-records).
+    /// A broker has a copy of committed records that it [truncated](../explanation/replicas.md#truncated-records).
     TRUNCATED_COMMITTED = Kind::error("truncated-committed")
         .problem("{reporter} truncated committed records")
         .cause("a leader did not have them, as after an unclean election")
@@ -31,7 +31,7 @@ kinds! {
              the election")
         .remedy(RECOVER);
 
-    /// A replica [starts later than its leader](../how-to/cluster.md#deleted-records), and is about to be fetched again.
+    /// A replica [starts later than its leader](../explanation/replicas.md#deleted-records), and is about to be fetched again.
     MISSING_RECORDS = Kind::error("missing-records")
         .problem("logs on {reporter} lack their first records")
         .cause("files were removed, or a wrong clock expired them; each log is fetched again once its leader's is verified")
@@ -40,7 +40,7 @@ kinds! {
              intact, stop this broker and run `rm -r {path}`",
         );
 
-    /// A broker has [set a log aside](../how-to/operating.md#stray-logs).
+    /// A broker has [set a log aside](node.md#stray-logs).
     STRAY_LOG = Kind::warning("stray-log")
         .problem("{reporter} has set logs aside")
         .cause("they were corrupt or outdated and are fetched again, or their topic is unknown")
@@ -75,7 +75,7 @@ kinds! {
              `vltava transactions abort {topic}:{partition} --start-offset {offset}`; otherwise its coordinator is down",
         );
 
-    /// Compacted logs [keep tombstones](../how-to/cluster.md#compaction-and-absent-replicas) for an absent replica.
+    /// Compacted logs [keep tombstones](../explanation/replicas.md#compaction-and-absent-replicas) for an absent replica.
     COMPACTION_WAITS = Kind::warning("compaction-waits")
         .problem("compacted logs grow on {reporter}")
         .cause("expired tombstones and transaction markers stay until every replica has them")

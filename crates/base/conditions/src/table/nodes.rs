@@ -3,7 +3,7 @@
 use crate::Kind;
 
 kinds! {
-    /// A read, a write or an fsync does not return, so the node [is unfit](../how-to/cluster.md#unfit-nodes).
+    /// A read, a write or an fsync does not return, so the node [is unfit](../explanation/failover.md#unfit-nodes).
     HUNG_DISK = Kind::error("hung-disk")
         .problem("node {node} is unfit")
         .remedy(
@@ -11,7 +11,7 @@ kinds! {
              `vltava cluster drain {node}` moves its replicas away",
         );
 
-    /// A log directory rejects producers for lack of space, so the node [is unfit](../how-to/cluster.md#unfit-nodes).
+    /// A log directory rejects producers for lack of space, so the node [is unfit](../explanation/failover.md#unfit-nodes).
     FULL_DISK = Kind::error("full-disk")
         .problem("node {node} is unfit")
         .remedy(
@@ -19,12 +19,12 @@ kinds! {
              `vltava logdirs describe --broker {node}`",
         );
 
-    /// A broker does not apply committed metadata, so it [is unfit](../how-to/cluster.md#unfit-nodes).
+    /// A broker does not apply committed metadata, so it [is unfit](../explanation/failover.md#unfit-nodes).
     STALE_METADATA = Kind::error("stale-metadata")
         .problem("node {node} is unfit")
         .remedy("check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it");
 
-    /// A broker's writes to the object store fail or hang, so it [is unfit](../how-to/cluster.md#unfit-nodes).
+    /// A broker's writes to the object store fail or hang, so it [is unfit](../explanation/failover.md#unfit-nodes).
     DENIED_STORE = Kind::error("denied-store")
         .problem("node {node} is unfit")
         .remedy("correct the node's credentials or its network; `vltava store check {file}` on the node tests them");

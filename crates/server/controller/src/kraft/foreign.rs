@@ -25,7 +25,7 @@ pub(super) const UNRELATED_REMEDY: &str = "One of the nodes was formatted with -
 
 /// What to do about a voter that waits for a node that is gone.
 pub(super) const ABSTENTION_REMEDY: &str = "If no leader is elected, start all voters. If one is lost for good, see \
-    'Lost or mismatched metadata' in docs/how-to/cluster.md";
+    docs/how-to/repair-the-quorum.md";
 
 impl MetadataLog {
     /// Writes the marker file, and returns the message with which the node stops.
