@@ -1,9 +1,12 @@
 # An image that replaces apache/kafka: the same variables, paths and user id. See docs/how-to/containers.md.
 #
-#   docker build -f deploy/Dockerfile -t vltava:0.2.0 .
+#   docker build -f deploy/Dockerfile --build-arg VLTAVA_COMMIT="$(git rev-parse --short=8 HEAD)" -t vltava:0.2.0 .
 #   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.2.0
-FROM rust:1.95-alpine AS build
-RUN apk add --no-cache musl-dev make cmake perl clang
+#
+# deploy/release/build replaces the stage `build` with the release's binary.
+FROM docker.io/library/rust:1.95-bookworm AS build
+# For `vltava --version`. The build context has no Git history.
+ARG VLTAVA_COMMIT
 WORKDIR /source
 COPY . .
 # The image has the toolchain already; the file would fetch it again.
@@ -11,10 +14,14 @@ RUN rm -f rust-toolchain.toml && cargo build --profile dist --locked --package v
     --config profile.dist.strip=true --config profile.dist.debug=false \
  && install -D -m 0755 target/dist/vltava /out/vltava
 
-FROM alpine:3.22 AS base
-# Testcontainers starts the node from a bash script. The Helm chart reads a node's rack with curl.
-# Connectors look up named time zones in tzdata.
-RUN apk add --no-cache bash ca-certificates curl tzdata
+FROM docker.io/library/debian:bookworm-slim AS base
+# The health check and the Helm chart use curl. Connectors look up named time zones in tzdata.
+# Health checks that were written for apache/kafka call `nc -z`, `wget` or `ps`. Debian's BusyBox lacks that flag.
+RUN apt-get -q update \
+ && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends \
+    busybox ca-certificates curl netcat-openbsd tzdata \
+ && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
+ && for name in $(busybox --list); do command -v "$name" >/dev/null || ln -s /bin/busybox "/usr/bin/$name"; done
 
 # `./test --only kubernetes` builds this stage as it stands here, on stages `build` and `base` of its own.
 FROM base

@@ -91,6 +91,18 @@ def from_conda_forge(folder: str, packages: dict[str, str]) -> bool:
     return all(map(shutil.which, packages))
 
 
+def install_with_apt(packages: dict[str, str], step: str) -> None:
+    """Installs the packages of missing programs, if `./test --install` allows it."""
+    if missing := [package for program, package in packages.items() if not shutil.which(program)]:
+        if os.environ.get("VLTAVA_INSTALL") != "true":
+            skip(f"{', '.join(missing)} must be installed; run `./test --install --only {step}`")
+        if not shutil.which("apt-get"):
+            skip(f"apt-get is not there to install {', '.join(missing)}")
+        print("installing", *missing, flush=True)
+        run("apt-get", "-q", "update")
+        run("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "-y", "--no-install-recommends", *missing)
+
+
 def install_helm() -> None:
     if from_conda_forge("helm", {"helm": "kubernetes-helm"}):
         return
