@@ -128,6 +128,15 @@ def scripts(_: Run, result: Result) -> None:
     result.check(["python3", "-B", "-m", "unittest", "discover", "--quiet", "--buffer", "-s", ".ci/testing"])
 
 
+def manual(_: Run, result: Result) -> None:
+    result.check(["python3", "-B", "-m", "unittest", "discover", "--quiet", "-s", ".ci/manual"])
+    result.check(["python3", "-B", ".ci/manual/check"])
+    if shutil.which("mdbook"):
+        result.check(["python3", "-B", ".ci/manual/check", "--site"])
+    else:
+        result.skip("mdBook is not installed; run `./test --only tools`")
+
+
 def python_package(run: Run, result: Result) -> None:
     report = run.scratch / f"{result.name}.xml"
     flags = ["--pip"] if result.name == "pip" else [f"--library={run.python_library}"] if run.python_library else []
@@ -212,6 +221,7 @@ WHOLE_TREE = ()
 STEPS = (
     Step("tools", "required tools", lambda run, result: install.set_up(run.options, result)),
     Step("format", "cargo fmt --check", formatting),
+    Step("manual", "the manual's links, length and site", manual),
     Step("build", "the tests, and the binary for the later steps", build),
     Step("examples", "released examples compile unchanged", command(".ci/examples"), ("client", "streams")),
     Step("unit", "the Rust tests", unit, needs_build=True),
@@ -231,6 +241,7 @@ STEPS = (
     Step("peer", "Vltava's client against Apache Kafka", peer, ("client",), needs_build=True, is_slow=True),
     Step("threads", "the server tests with 32 worker threads", threads, SERVER, When.LONG, needs_build=True),
     Step("release", "cargo build --release", release, ("cli",), When.LONG),
+    Step("packages", "the release's files, installed on a minimal Debian root", deployment, ("cli",), When.LONG),
     Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
     Step("fuzz", "every parser, 60 seconds each", fuzz, ("protocol", "server"), When.LONG),
     Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),

@@ -101,6 +101,7 @@ TOOLS = (
     Tool("ps", ("ps",), SUITE_AREAS, debian=("procps",), unpacks=True),
     Tool("openssl", ("openssl",), SUITE_AREAS, debian=("openssl",), unpacks=True),
     Tool("cargo-nextest", ("cargo-nextest",), conda=("cargo-nextest",), folder="cargo-nextest"),
+    Tool("mdBook", ("mdbook",), conda=("mdbook=0.5.2",), folder="mdbook"),
     Tool("iproute2", ("ip",), BROKERS, debian=("iproute2",), unpacks=True),
     Tool("nftables", ("nft",), BROKERS, debian=("nftables",), unpacks=True),
     Tool("haproxy", ("haproxy",), BROKERS, debian=("haproxy",), unpacks=True),
@@ -116,7 +117,9 @@ TOOLS = (
          changes_user=True, is_slow=True),
     Tool("MySQL", ("mysqld",), CONNECT, conda=("mysql-server=9.6.0",), folder="mysql", is_server=True, is_slow=True),
     Tool("MongoDB", ("mongod",), CONNECT, conda=("mongodb=8.3.7",), folder="mongodb", is_server=True, is_slow=True),
-    Tool("curl", ("curl",), CONNECT, debian=("curl",), unpacks=True, is_slow=True),
+    # conda-forge's package has no promtool.
+    Tool("Prometheus", ("prometheus", "promtool"), ("server",), debian=("prometheus",), unpacks=True, is_slow=True),
+    Tool("curl", ("curl",), ("server", "connect"), debian=("curl",), unpacks=True, is_slow=True),
     Tool("Java", ("java", "javac", "mvn"), SUITE_AREAS, debian=("default-jdk-headless", "maven"),
          conda=("openjdk=17", "maven"), folder="java", is_slow=True),
     Tool("Node.js", ("node", "npm"), ("server", "services", "client"), debian=("nodejs", "npm"),
