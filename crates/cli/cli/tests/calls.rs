@@ -34,6 +34,24 @@ fn a_link_with_a_tools_name_is_that_tool() {
 }
 
 #[test]
+fn the_version_names_the_commit_and_the_features() {
+    let short = concat!("vltava ", env!("CARGO_PKG_VERSION"));
+    assert_eq!(text(&run(Path::new(VLTAVA), &["-V"])), format!("{short}\n"));
+
+    let long = text(&run(Path::new(VLTAVA), &["--version"]));
+    let details = long.strip_prefix(&format!("{short} (commit ")).expect(&long);
+    let (commit, features) = details.split_once("; features: ").expect(&long);
+    let features: Vec<&str> = features.trim_end_matches(")\n").split(", ").collect();
+    assert!(features.contains(&"connect") && !features.contains(&"default"), "{long}");
+    assert_eq!(features.contains(&"s3"), cfg!(feature = "s3"), "{long}");
+    let git = Command::new("git").args(["--git-dir=../../../.git", "rev-parse", "HEAD"]).output();
+    if git.is_ok_and(|output| output.status.success()) && option_env!("VLTAVA_COMMIT").is_none() {
+        let hash = commit.trim_end_matches("-modified");
+        assert!(hash.len() >= 8 && hash.chars().all(|digit| digit.is_ascii_hexdigit()), "{long}");
+    }
+}
+
+#[test]
 fn shells_complete_verbs_flags_and_tools() {
     for shell in ["bash", "zsh", "fish"] {
         let script = text(&run(Path::new(VLTAVA), &["completion", shell]));
