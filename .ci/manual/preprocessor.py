@@ -12,9 +12,14 @@ from pages import LINK, is_local
 def without_repository_links(text: str, page: str) -> str:
     def replace(link: re.Match[str]) -> str:
         path = posixpath.normpath(posixpath.join("docs", posixpath.dirname(page), link[2].partition("#")[0]))
-        if not is_local(link[2]) or path.split("/")[0] == "docs":
+        if not is_local(link[2]):
+            return link[0]
+        if path == "docs/SUMMARY.md":
+            # The site shows it as the sidebar.
+            return link[1]
+        if path.split("/")[0] == "docs":
             # mdBook renames README.md, but not the links to it.
-            return link[0].replace("README.md", "index.md") if is_local(link[2]) else link[0]
+            return link[0].replace("README.md", "index.md")
         return link[1] if link[1].strip("`") == path else f"{link[1]} (`{path}` in the repository)"
 
     return LINK.sub(replace, text)
