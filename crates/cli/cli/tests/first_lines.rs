@@ -1,4 +1,4 @@
-//! docs/how-to/security.md leads from nothing to a secured node: its lines are run as they stand there.
+//! docs/tutorials/secure-node.md leads from nothing to a secured node: its lines are run as they stand there.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -6,15 +6,11 @@ use std::process::Command;
 
 use testkit::free_port;
 
-const PAGE: &str = include_str!("../../../../docs/how-to/security.md");
+const PAGE: &str = include_str!("../../../../docs/tutorials/secure-node.md");
 const SERVE: &str = "vltava serve server.properties";
 
-/// What alice may do with the topic she was given, and with another one.
-const AFTERWARDS: &str = "
-vltava consume orders --group billing --command-config alice.properties
-if echo hello | vltava produce secrets --command-config alice.properties; then exit 3; fi
-if vltava acls list --command-config alice.properties; then exit 4; fi
-";
+/// The page shows what alice may do with topics. She may not administer the cluster either.
+const AFTERWARDS: &str = "if vltava acls list --command-config alice.properties; then exit 4; fi";
 
 /// The blocks of commands on the page, in their order.
 fn blocks() -> Vec<&'static str> {
@@ -22,11 +18,8 @@ fn blocks() -> Vec<&'static str> {
 }
 
 #[test]
-fn ten_lines_lead_from_nothing_to_a_secured_node() {
-    let [node, clients, ..] = blocks()[..] else { panic!("a block for the node, and one for clients") };
-    assert_eq!(node.lines().count(), 10);
-    let ours = clients.lines().find(|line| line.contains("| vltava produce")).expect("our own client");
-    let mut script = format!("set -e\ntrap 'kill $!; wait' EXIT\n{node}{ours}\n{AFTERWARDS}");
+fn the_tutorial_leads_from_nothing_to_a_secured_node() {
+    let mut script = format!("set -e\ntrap 'kill $!; wait' EXIT\n{}{AFTERWARDS}", blocks().concat());
     for port in [":9092", ":9093"] {
         assert!(script.contains(port), "{port}");
         script = script.replace(port, &format!(":{}", free_port()));
@@ -53,10 +46,15 @@ fn ten_lines_lead_from_nothing_to_a_secured_node() {
 /// Everybody on a machine can read the arguments of its programs.
 #[test]
 fn no_line_gives_a_password_to_a_program() {
-    let pieces = blocks().into_iter().flat_map(|block| block.split(['\n', ';', '|', '&']));
-    let programs: Vec<&str> = pieces.map(|piece| piece.trim().trim_start_matches("do ")).collect();
-    let shows = |piece: &&&str| piece.contains("$(cat") && !piece.starts_with("printf ");
-    assert_eq!(programs.iter().find(shows), None);
-    assert!(programs.iter().any(|piece| piece.contains("$(cat")), "the shell itself writes them into files");
-    assert!(programs.iter().all(|piece| !piece.contains("password=") || piece.starts_with("printf ")), "{programs:?}");
+    let script = blocks().concat();
+    let mut in_file = false;
+    let mut passwords = 0;
+    for line in script.lines() {
+        in_file = line.ends_with("<<END") || (in_file && line != "END");
+        if line.contains("$(cat") || line.contains("password=") {
+            assert!(in_file, "only the shell itself may write a password, into a file: {line}");
+            passwords += 1;
+        }
+    }
+    assert!(passwords > 0);
 }
