@@ -1,17 +1,15 @@
 """Vltava's commands for queues: docs/how-to/queues.md, `consume --share`, `groups`, and Kafka's share tools."""
 
 import json
-import os
 import random
-import re
-import subprocess
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 from harness.cluster import Cluster
-from harness.environment import ROOT, VLTAVA
 from harness.expectations import expect
+from harness.pages import Shell
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 from queues.deliveries import IS_APACHE, SEED
 from queues.workers import Queue, Worker
@@ -19,13 +17,8 @@ from tools import compare
 
 
 def check_page(nodes: Cluster, report: Callable[[str], None]) -> None:
-    page = (ROOT / "docs/how-to/queues.md").read_text()
-    script = f'vltava() {{ "{VLTAVA}" "$@"; }}\n' + "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
-    environment = {"PATH": os.environ["PATH"], "HOME": str(nodes.folder), "VLTAVA_BOOTSTRAP_SERVER": nodes.bootstrap}
-    done = subprocess.run(["bash", "-e", "-c", script], env=environment, capture_output=True, text=True, check=False,
-                          timeout=TIMEOUT_SECONDS)
-    shown = re.findall(r"```text\n(.*?)```", page, re.DOTALL)
-    expect(done.returncode == 0 and all(block in done.stdout for block in shown), done.stdout + done.stderr)
+    with closing(Shell(nodes.folder, {"VLTAVA_BOOTSTRAP_SERVER": nodes.bootstrap})) as shell:
+        shell.follow("how-to/queues.md")
     report("the commands of docs/how-to/queues.md print what it shows")
 
 

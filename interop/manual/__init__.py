@@ -1,0 +1,1 @@
+"""Runs the tutorials and the how-to pages as they are written."""
