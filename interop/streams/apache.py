@@ -10,9 +10,10 @@ from harness.cluster import Cluster, cluster
 from harness.environment import IS_LONG, VLTAVA, Kind
 from harness.expectations import expect
 from harness.kafka_tools import KafkaTools
+from harness.waiting import TIMEOUT_SECONDS
 from streams.brokers import SHORT_SESSIONS
 from streams.kills import Failures
-from streams.programs import example, java
+from streams.programs import Instance, example, java
 from streams.words import EXACTLY_ONCE, SHORT_TIMEOUTS, WordCount, final_results, results
 
 CLASSES = {
@@ -63,10 +64,33 @@ def take_over(nodes: Cluster, protocol: str) -> str:
     return f"Rust continues the counts of a stopped Java application that had a {protocol} group"
 
 
+def change_store(nodes: Cluster) -> str:
+    """Replaces a windowed count with a plain one on a new machine, by the command that the error prints."""
+    with WordCount(nodes, "changed", "windowed-count") as run:
+        run.send_random(20)
+        run.flush()
+        # The lines have no keys, so this topology skips them.
+        first = run.start(example(), "old", {"deserialization.exception.handler": "continue"})
+        run.wait("a skipped record", lambda: "skipping a record" in first.log.read_text())
+        first.stop()
+        run.topology = "word-count"
+        command = Instance(nodes, example(), run.topology, run.name, "new", {}).command
+        error = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False).stderr
+        remedy = re.search(r"store counts was built with .*`vltava (kafka-streams-application-reset [^`]*)`", error)
+        expect(remedy, f"the start did not fail with a remedy: {error}")
+        assert remedy
+        subprocess.run([str(VLTAVA), *remedy[1].split()], capture_output=True, check=True)
+        run.wait("the deletion of the topics", lambda: not any(it.startswith("changed-") for it in nodes.topics()))
+        run.start(example(), "new", {"group.protocol": "classic"})
+        run.wait_for_counts()
+    return "a changed store fails the start, and the printed reset lets the application count again"
+
+
 def check_broker(folder: Path, report: Callable[[str], None]) -> None:
     with cluster("kafka", folder, SHORT_SESSIONS, kind=Kind.KAFKA) as nodes:
         count_with_failover(nodes, "streams", ["Streams", "streams"])
         report("a streams group on Apache Kafka counts exactly once while an instance is killed")
+        report(change_store(nodes))
         if IS_LONG:
             report(take_over(nodes, "classic"))
         vltava_tool(nodes, "kafka-features", "disable", "--feature", "streams.version")

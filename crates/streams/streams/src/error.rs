@@ -69,6 +69,15 @@ pub enum FailureKind {
     Panic,
 }
 
+/// The key or the value of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordPart {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
 /// A record that failed, with its position in the input.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -81,6 +90,8 @@ pub struct Failure {
     pub partition: i32,
     /// The offset of the input record, or -1 in a punctuation.
     pub offset: i64,
+    /// The part of the input record that cannot be decoded.
+    pub part: Option<RecordPart>,
     /// The cause.
     pub error: BoxError,
 }
@@ -88,6 +99,8 @@ pub struct Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let step = match self.kind {
+            FailureKind::Decode if self.part == Some(RecordPart::Key) => "cannot decode the key of",
+            FailureKind::Decode if self.part == Some(RecordPart::Value) => "cannot decode the value of",
             FailureKind::Decode => "cannot decode",
             FailureKind::Process => "cannot process",
             FailureKind::Encode => "cannot encode a result of",

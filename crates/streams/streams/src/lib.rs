@@ -66,7 +66,9 @@ pub use self::runtime::{
     GroupProtocol, Guarantee, KeyLocation, LostState, Metrics, State, Streams, StreamsConfig, StreamsError,
     TaskMetrics, TaskState,
 };
-pub use error::{BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, StoreError, TaskError, TopologyError};
+pub use error::{
+    BoxError, ErrorAction, ErrorHandler, Failure, FailureKind, RecordPart, StoreError, TaskError, TopologyError,
+};
 /// Schemas and the Schema Registry's client, for [`codec::Registered`].
 #[cfg(feature = "registry")]
 pub use formats;

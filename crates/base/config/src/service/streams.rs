@@ -44,6 +44,8 @@ const ROWS: &[Row] = rows! {
         "How long the state of a task that has moved is kept."
     "state.lost.action" = Is("stop");
         "Or `rewrite`, or `accept`; see [A lost changelog](#a-lost-changelog)."
+    "state.changed.action" = Is("stop");
+        "Or `accept`; see [A changed store](#a-changed-store)."
     "repartition.purge.interval.ms" = Is("30000");
         "How often processed records are deleted from repartition topics."
     "deserialization.exception.handler" | "default.deserialization.exception.handler" = Derived("fail");

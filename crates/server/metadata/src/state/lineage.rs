@@ -10,7 +10,7 @@ use crate::{ClusterImage, ConfigResource};
 /// The topic's ids in the clusters from which it was mirrored, separated by commas. Dead letters refer to them.
 pub const FORMER_IDS: &str = "vltava.former.topic.ids";
 /// Changes with each restore and failover, which may have lost acknowledged records. A Schema Registry then skips ids.
-/// Only topics that could be a registry's have it.
+/// Only the internal topics of Streams and topics that could be a registry's have it.
 pub const LOSS_ID: &str = "vltava.loss.id";
 /// The entries, which are also the keys of the source's values in a mirrored topic's state.
 pub const KEYS: [&str; 2] = [FORMER_IDS, LOSS_ID];
@@ -51,7 +51,9 @@ fn former_ids(image: &ClusterImage, topic: &str) -> String {
 
 fn loss_id(image: &ClusterImage, cluster_id: &str, topic: &str, failed_over_ms: &OnceLock<i64>) -> String {
     let policy = image.config(&ConfigResource::topic(topic), "cleanup.policy");
-    if image.topic(topic).is_none_or(|it| it.partitions.len() != 1) || policy.is_none_or(|it| !it.contains("compact")) {
+    let may_hold_schemas = image.topic(topic).is_some_and(|it| it.partitions.len() == 1)
+        && policy.is_some_and(|it| it.contains("compact"));
+    if !may_hold_schemas && !super::StateTopic::named(topic).is_some_and(super::StateTopic::is_of_streams) {
         return String::new();
     }
     let inherited = image.mirrored_topic(topic).unwrap_or_default().text(LOSS_ID).to_owned();

@@ -221,6 +221,10 @@ impl<T, C: Codec<T>> Codec<Option<T>> for Opt<C> {
         self.0.reads_back()
     }
 
+    fn format_name(&self) -> String {
+        self.0.format_name()
+    }
+
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
         self.0.partition_key(encoded)
     }

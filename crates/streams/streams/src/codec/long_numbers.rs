@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use data::decimal::{keeps_digits_with, parts};
+use data::decimal::{has_same_digits, keeps_digits_with, parts};
 use data::json::{Scanner, Syntax};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +17,11 @@ const MAX_FLOAT_DIGITS: usize = 17;
 const PROBE_INTEGERS: [&str; 2] = ["18446744073709551557", "-9223372036854775783"];
 /// An `f32` holds this small number.
 const PROBE_FRACTION: &str = "1e-30";
+
+/// The exact value of an `f64` has at most this many significant digits.
+const MAX_EXACT_DIGITS: usize = 767;
+/// A long number with so few decimal places is more likely an amount of money than a float.
+const AMOUNT_PLACES: i64 = 2;
 
 /// The position of a number, and the nearest float.
 type Number = (Range<usize>, f64);
@@ -97,8 +102,9 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
             && token.parse::<u64>().is_err()
             && let Ok(float) = token.parse::<f64>()
         {
-            if !keeps_digits_with(token, float, |it| serde_json::Value::from(it).to_string()) || is_long_integer(token)
-            {
+            let is_kept = keeps_digits_with(token, float, |it| serde_json::Value::from(it).to_string())
+                || is_printed_float(token, float);
+            if !is_kept || is_long_integer(token) {
                 long.push((at..at + token.len(), float));
             }
             let is_nonzero = token.trim_start_matches(['-', '0', '.']).starts_with(|it: char| it.is_ascii_digit());
@@ -109,6 +115,17 @@ fn long_and_tiny_numbers(text: &str) -> (Vec<Number>, Vec<Number>) {
         at += token.len();
     }
     (long, tiny)
+}
+
+/// Whether a JSON number is what a program prints for `float` with that many digits, as with C's `%.17g` or `%.20f`.
+/// Integers and numbers with one or two decimal places do not count.
+#[doc(hidden)]
+pub fn is_printed_float(number: &str, float: f64) -> bool {
+    let Some((_, digits, exponent)) = parts(number).filter(|_| float.is_finite()) else { return false };
+    let count = digits.trim_end_matches('0').len();
+    let places = -exponent - (digits.len() - count) as i64;
+    let is_amount = places <= AMOUNT_PLACES && !number.contains(['e', 'E']);
+    !is_amount && (1..=MAX_EXACT_DIGITS).contains(&count) && has_same_digits(number, &format!("{float:.*e}", count - 1))
 }
 
 /// Such an integer is written with other digits even if a float holds it exactly.

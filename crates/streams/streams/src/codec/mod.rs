@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 pub use basic::{Bool, Empty, F32, F64, I16, I32, I64, Ignore, Json, Opt, Raw, Str};
 pub(crate) use bound::{Serde, SharedCodec};
+pub use long_numbers::is_printed_float;
 #[cfg(feature = "registry")]
 pub use registered::Registered;
 pub use windowed::{SessionWindowed, TimeWindowed};
@@ -64,6 +65,13 @@ pub trait Codec<T>: Send + Sync + 'static {
     /// before it keeps it.
     fn reads_back(&self) -> bool {
         false
+    }
+
+    /// Names the format of the bytes. An application does not start if a store was built with another format; see
+    /// `state.changed.action`. The default is the type's name without its path and its parameters.
+    fn format_name(&self) -> String {
+        let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
+        path.rsplit("::").next().unwrap_or(path).to_owned()
     }
 
     /// Returns the part of an encoded key that chooses the partition.

@@ -27,6 +27,10 @@ impl<C> TimeWindowed<C> {
 }
 
 impl<K, C: Codec<K>> Codec<Windowed<K>> for TimeWindowed<C> {
+    fn format_name(&self) -> String {
+        format!("TimeWindowed({}, {} ms)", self.inner.format_name(), self.size)
+    }
+
     fn encode(&self, field: &Field, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), CodecError> {
         encode_nested(&self.inner, field, &value.key, out)?;
         put_i64(out, value.start);
@@ -52,6 +56,10 @@ impl<K, C: Codec<K>> Codec<Windowed<K>> for TimeWindowed<C> {
 pub struct SessionWindowed<C>(pub C);
 
 impl<K, C: Codec<K>> Codec<Windowed<K>> for SessionWindowed<C> {
+    fn format_name(&self) -> String {
+        format!("SessionWindowed({})", self.0.format_name())
+    }
+
     fn encode(&self, field: &Field, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), CodecError> {
         encode_nested(&self.0, field, &value.key, out)?;
         put_session_suffix(out, value.start, value.end);

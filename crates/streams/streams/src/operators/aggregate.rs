@@ -216,6 +216,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
 
     /// Builds the aggregation without windows.
     pub fn by_key(&self, options: Materialized, value: SharedCodec<A>) -> Table<K, A> {
+        let options = options.of_operator("aggregate");
         let node = self.add_node("aggregate", &options.name);
         let codecs = self.topology.store_codecs(&options.name, self.key.clone(), value);
         let (table, writer) = stored_table(&self.topology, node, &options, codecs);

@@ -49,7 +49,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
 impl<K: Data, V: Data> GroupedStream<K, V> {
     /// Counts the records of each key.
     pub fn count(&self, store: impl Into<Materialized>) -> Table<K, i64> {
-        self.aggregate(store, I64, || 0, |count, _, _| *count += 1)
+        self.aggregate(store.into().of_operator("count"), I64, || 0, |count, _, _| *count += 1)
     }
 
     /// Combines the values of each key. The first value is taken as it is, and `reduce` adds each later one to it.
@@ -58,7 +58,8 @@ impl<K: Data, V: Data> GroupedStream<K, V> {
         store: impl Into<Materialized>,
         reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
     ) -> Table<K, V> {
-        self.aggregation(no_initializer(), reducer(reduce), None).by_key(store.into(), self.value.clone())
+        self.aggregation(no_initializer(), reducer(reduce), None)
+            .by_key(store.into().of_operator("reduce"), self.value.clone())
     }
 
     /// Aggregates the records of each key. `add` changes the aggregate in place, starting from `initial`.

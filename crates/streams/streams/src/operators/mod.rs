@@ -3,6 +3,7 @@
 
 mod aggregate;
 mod async_call;
+mod batches;
 mod branch;
 mod cogroup;
 mod custom;

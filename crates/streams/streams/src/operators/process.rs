@@ -44,6 +44,18 @@ pub trait Processor<K, V>: Send + 'static {
     ) -> Result<(), BoxError> {
         Ok(())
     }
+
+    /// Runs before the task commits, if the processor has had a record or a timer since the last call. Write buffered
+    /// records to other systems here. An error stops the task without the commit.
+    fn before_commit(&mut self, _cx: &mut ProcessorContext<'_, Self::Key, Self::Value>) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    /// Runs when the task moves, restarts, fails or stops. Records since the last commit are processed again, so only
+    /// release resources here. An error is logged.
+    fn close(&mut self) -> Result<(), BoxError> {
+        Ok(())
+    }
 }
 
 /// When a timer fires. It fires once, however many intervals have passed.
@@ -95,6 +107,8 @@ impl Scheduled {
 struct Timers {
     scheduled: Vec<Scheduled>,
     next_id: u64,
+    /// Whether `before_commit` is due.
+    has_run: bool,
 }
 
 /// What a [`Processor`] can read and do. `K` and `V` are the types of its results.
@@ -212,6 +226,7 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
         cx.with_buffer(|cx, headers| {
             headers.clone_from(&cx.record.headers);
             let returned = cx.with_state(self.instance, |cx, (processor, timers)| {
+                timers.has_run = true;
                 let mut context =
                     ProcessorContext { cx, next: &self.next, stores: &self.stores, timers, result: Ok(()) };
                 let returned = method(processor.get_or_insert_with(&self.create), &mut context);
@@ -230,11 +245,30 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
         if let Some(error) = self.call(cx, &|processor, cx| processor.init(cx))? {
             return Err(cx.fatal(FailureKind::Process, error));
         }
+        cx.state(self.instance).1.has_run = false;
         // The timers have already fired up to the stream time that the task restored.
         let restored = cx.stream_time;
         let timers = cx.state(self.instance).1.scheduled.iter_mut();
         timers.filter(|timer| timer.schedule.event == Hook::StreamTime).for_each(|timer| timer.skip_past(restored));
         Ok(())
+    }
+
+    fn before_commit(&self, cx: &mut Context) -> Flow {
+        if !cx.state(self.instance).1.has_run {
+            return Ok(());
+        }
+        let mut record = RecordContext::punctuation(cx.stream_time.max(0));
+        cx.with_record(&mut record, |cx| {
+            let error = self.call(cx, &|processor, cx| processor.before_commit(cx))?;
+            cx.state(self.instance).1.has_run = false;
+            cx.or_stop(error.map_or(Ok(()), Err))
+        })
+    }
+
+    fn close(&self, cx: &mut Context) {
+        if let Some(Err(error)) = cx.state(self.instance).0.take().map(|mut processor| processor.close()) {
+            tracing::warn!(partition = cx.partition, %error, "cannot close a processor");
+        }
     }
 
     /// Fires the due timers of one clock, earliest first. Timers that they schedule wait for the next call.
@@ -273,10 +307,15 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             stores,
             next: output.port.clone(),
         });
-        let [started, stream_timed, wall_timed] = [(); 3].map(|()| operator.clone());
+        let [started, stream_timed, wall_timed, committed, closed] = [(); 5].map(|()| operator.clone());
         topology.hook(node, Hook::Start, move |cx| started.start(cx));
         topology.hook(node, Hook::StreamTime, move |cx| stream_timed.fire(cx, Hook::StreamTime, cx.stream_time));
         topology.hook(node, Hook::WallClock, move |cx| wall_timed.fire(cx, Hook::WallClock, cx.wall_clock));
+        topology.hook(node, Hook::Commit, move |cx| committed.before_commit(cx));
+        topology.hook(node, Hook::Close, move |cx| {
+            closed.close(cx);
+            Ok(())
+        });
         self.connect(move |cx, key, value| {
             operator.call_with_handler(cx, &|processor, cx| processor.process(cx, key, value))
         });

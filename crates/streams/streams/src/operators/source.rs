@@ -65,8 +65,12 @@ impl<K: Data, V: Data> StreamSource<K, V> {
 impl<K: Data, V: Data> Source for StreamSource<K, V> {
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
-        self.codecs.key.decode_into(record.key, key)?;
-        self.codecs.value.decode_into(record.value, value)?;
+        if let Err(error) = self.codecs.key.decode_into(record.key, key) {
+            return Err(cx.in_part(crate::RecordPart::Key, error));
+        }
+        if let Err(error) = self.codecs.value.decode_into(record.value, value) {
+            return Err(cx.in_part(crate::RecordPart::Value, error));
+        }
         Ok(match (self.extractor.get(), key, value) {
             (Some(extract), Some(key), Some(value)) => extract(key, value).map_err(CodecError::Invalid)?,
             _ => record.timestamp,
@@ -161,7 +165,10 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             return self.clone();
         }
         self.pipe(self.child_with_values("timestamps"), move |cx, key, value, next| match extract(key, value) {
-            Ok(timestamp @ 0..=MAX_TIMESTAMP) => cx.at(timestamp, |cx| next.send(cx, key, value)),
+            Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
+                Ok(()) => cx.at(timestamp, |cx| next.send(cx, key, value)),
+                Err(error) => cx.fail(FailureKind::Process, error),
+            },
             Err(error) => cx.fail(FailureKind::Process, error),
             Ok(timestamp) => cx.fail(FailureKind::Process, format!("the timestamp {timestamp} is out of range").into()),
         })

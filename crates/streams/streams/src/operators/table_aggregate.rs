@@ -123,7 +123,13 @@ impl<K: Data, V: Data> Table<K, V> {
 impl<K: Data, V: Data> GroupedTable<K, V> {
     /// Counts the rows of each group. A group without rows keeps the count 0.
     pub fn count(&self, store: impl Into<Materialized>) -> Table<K, i64> {
-        self.aggregate(store, I64, || 0, |count, _, _| *count += 1, |count, _, _| *count -= 1)
+        self.aggregate(
+            store.into().of_operator("count"),
+            I64,
+            || 0,
+            |count, _, _| *count += 1,
+            |count, _, _| *count -= 1,
+        )
     }
 
     /// Combines the values of each group. The first value is taken as it is.
@@ -133,7 +139,13 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
         add: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
         subtract: impl Fn(&mut V, &V) -> S + Send + Sync + 'static,
     ) -> Table<K, V> {
-        self.build(store.into(), self.value.clone(), no_initializer(), reducer(add), reducer(subtract))
+        self.build(
+            store.into().of_operator("reduce"),
+            self.value.clone(),
+            no_initializer(),
+            reducer(add),
+            reducer(subtract),
+        )
     }
 
     /// Aggregates the values of each group. `add` and `subtract` change the aggregate in place.
@@ -145,7 +157,13 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
         add: impl Fn(&mut A, &K, &V) -> R + Send + Sync + 'static,
         subtract: impl Fn(&mut A, &K, &V) -> S + Send + Sync + 'static,
     ) -> Table<K, A> {
-        self.build(store.into(), SharedCodec::new(codec), initializer(initial), adder(add), adder(subtract))
+        self.build(
+            store.into().of_operator("aggregate"),
+            SharedCodec::new(codec),
+            initializer(initial),
+            adder(add),
+            adder(subtract),
+        )
     }
 
     fn build<A: Data>(

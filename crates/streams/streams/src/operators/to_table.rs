@@ -20,6 +20,7 @@ pub(super) fn stored_table<K: Data, V: Data>(
     codecs: Codecs<K, V>,
 ) -> (Table<K, V>, Arc<RowWriter<K, V>>) {
     let (layout, retention) = options.key_value_layout();
+    let options = &options.clone().of_operator("table");
     let store = topology.add_store(Some(node), options, layout, retention, Some(codecs.erased()));
     let rows = Rows::new(topology, &store, codecs.key.clone(), codecs.value.clone(), !store.is_global);
     let port = Port::new();
@@ -42,9 +43,13 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
         if record.key.is_some() {
-            self.codecs.key.decode_into(record.key, key)?;
+            if let Err(error) = self.codecs.key.decode_into(record.key, key) {
+                return Err(cx.in_part(crate::RecordPart::Key, error));
+            }
             if record.value.is_some() {
-                self.codecs.value.decode_into(record.value, value)?;
+                if let Err(error) = self.codecs.value.decode_into(record.value, value) {
+                    return Err(cx.in_part(crate::RecordPart::Value, error));
+                }
                 if let (Some(extract), Some(key), Some(value)) = (&self.extract, key, value) {
                     return extract(key, value).map_err(CodecError::Invalid);
                 }
@@ -131,6 +136,8 @@ impl Topology {
         extract: Option<ExtractFn<K, V>>,
     ) -> Table<K, V> {
         let node = self.add_node(kind, &[]);
+        // The store keeps the records' own bytes, whichever codec reads them.
+        self.define(&options.name, "value codec", "the topic's");
         let (table, writer) = stored_table(self, node, options, stored);
         let is_versioned = options.key_value_layout().0 == Layout::Versioned;
         let source = TableSource { codecs: read, decoded: self.slot(), extract, is_versioned, writer };

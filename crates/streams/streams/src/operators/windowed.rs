@@ -63,7 +63,7 @@ impl<K: Data, V: Data, W> WindowedStream<K, V, W> {
 impl<K: Data, V: Data> WindowedStream<K, V, FixedSize> {
     /// Counts the records of each key and window.
     pub fn count(&self, store: impl Into<Materialized>) -> Table<Windowed<K>, i64> {
-        self.aggregate(store, I64, || 0, |count, _, _| *count += 1)
+        self.aggregate(store.into().of_operator("count"), I64, || 0, |count, _, _| *count += 1)
     }
 
     /// Combines the values of each key and window. The first value is taken as it is.
@@ -72,7 +72,13 @@ impl<K: Data, V: Data> WindowedStream<K, V, FixedSize> {
         store: impl Into<Materialized>,
         reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
     ) -> Table<Windowed<K>, V> {
-        self.build(store.into(), self.grouped.value.clone(), no_initializer(), reducer(reduce), None)
+        self.build(
+            store.into().of_operator("reduce"),
+            self.grouped.value.clone(),
+            no_initializer(),
+            reducer(reduce),
+            None,
+        )
     }
 
     /// Aggregates the records of each key and window. `add` changes the aggregate in place, starting from `initial`.
@@ -90,7 +96,13 @@ impl<K: Data, V: Data> WindowedStream<K, V, FixedSize> {
 impl<K: Data, V: Data> WindowedStream<K, V, Sessions> {
     /// Counts the records of each key and session.
     pub fn count(&self, store: impl Into<Materialized>) -> Table<Windowed<K>, i64> {
-        self.aggregate(store, I64, || 0, |count, _, _| *count += 1, |count, _, other| *count += other)
+        self.aggregate(
+            store.into().of_operator("count"),
+            I64,
+            || 0,
+            |count, _, _| *count += 1,
+            |count, _, other| *count += other,
+        )
     }
 
     /// Combines the values of each key and session. `reduce` also merges sessions.
@@ -100,7 +112,13 @@ impl<K: Data, V: Data> WindowedStream<K, V, Sessions> {
         reduce: impl Fn(&mut V, &V) -> R + Send + Sync + 'static,
     ) -> Table<Windowed<K>, V> {
         let reduce = reducer(reduce);
-        self.build(store.into(), self.grouped.value.clone(), no_initializer(), reduce.clone(), Some(reduce))
+        self.build(
+            store.into().of_operator("reduce"),
+            self.grouped.value.clone(),
+            no_initializer(),
+            reduce.clone(),
+            Some(reduce),
+        )
     }
 
     /// Aggregates the records of each key and session.
@@ -143,6 +161,8 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         merge: Option<Adder<K, A, A>>,
     ) -> Table<Windowed<K>, A> {
         let topology = &self.topology;
+        let options = options.of_operator("aggregate");
+        topology.define(&options.name, "windows", &spec.shape.to_string());
         if let Some(problem) = spec.problem() {
             topology.reject(format!("the windows of store {} are invalid: {problem}", options.name));
         }

@@ -97,6 +97,19 @@ impl<Kind> Windows<Kind> {
     }
 }
 
+/// Commits save this text, so it must not change.
+impl std::fmt::Display for Shape {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Shape::Hopping { size, advance } if size == advance => write!(f, "tumbling {size} ms"),
+            Shape::Hopping { size, advance } => write!(f, "hopping {size} ms every {advance} ms"),
+            Shape::Sliding { difference } => write!(f, "sliding {difference} ms"),
+            Shape::Session { gap } => write!(f, "session gap {gap} ms"),
+            Shape::Unlimited { start } => write!(f, "unlimited from {start}"),
+        }
+    }
+}
+
 impl WindowSpec {
     /// How far the close time is behind the stream time.
     pub fn close_delay(&self) -> i64 {

@@ -103,6 +103,9 @@ pub struct StreamsConfig {
     pub error_handler: ErrorHandler,
     /// `state.lost.action`
     pub lost_state: LostState,
+    /// `state.changed.action=accept`: continue although a store was renamed, or was built with other windows, another
+    /// operator or other codecs. Set it for one run only.
+    pub accepts_changed_stores: bool,
     /// What `from_properties` has returned.
     pub(super) warnings: Vec<KeyWarning>,
     /// `application.id`, which must be the topology's.
@@ -138,6 +141,7 @@ impl StreamsConfig {
             purge_interval: Duration::from_secs(30),
             error_handler: ErrorHandler::default(),
             lost_state: LostState::Stop,
+            accepts_changed_stores: false,
             warnings: Vec::new(),
             application_id: None,
             host: None,

@@ -39,9 +39,13 @@ pub enum StreamsError {
     /// The state directory or a thread failed.
     #[error("{0}")]
     System(String),
-    /// A changelog or a repartition topic was deleted or truncated. See [`LostState`](crate::LostState).
+    /// A changelog or a repartition topic was deleted or truncated, or does not fit the committed offsets after a
+    /// restore or a failover. See [`LostState`](crate::LostState).
     #[error("{0}")]
     LostState(String),
+    /// A store was renamed, or was built with other windows, another operator or other codecs.
+    #[error("{0}")]
+    ChangedStore(String),
 }
 
 /// The message with its remedy, because a `main` that returns the error prints this form.

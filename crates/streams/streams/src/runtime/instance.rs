@@ -1,7 +1,9 @@
 //! What the threads of an instance share, and the supervisor thread that starts and stops them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,10 +20,10 @@ use super::monitor::{self, Snapshot};
 use super::routing::Routes;
 use super::storage::{StateDirectory, Storage};
 use super::worker::Worker;
-use super::{Metrics, State, StreamsConfig, StreamsError, key_warnings, topics};
+use super::{Metrics, State, StreamsConfig, StreamsError, changed_stores, key_warnings, moves, topics};
 use crate::codec::CodecError;
 use crate::store::Disk;
-use crate::task::{OutputLimits, TopicMark};
+use crate::task::{Origin, OutputLimits, TopicMark};
 use crate::topology::{Plan, TopicKind};
 use crate::{Host, Stores, TaskError, Topology};
 
@@ -32,6 +34,9 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Corruption this soon after a rebuild stops the instance.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_hours(1);
 const SLOW_START: Duration = Duration::from_secs(5);
+
+/// The instances of this process.
+static INSTANCES: Mutex<Vec<Weak<Instance>>> = Mutex::new(Vec::new());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Signal {
@@ -60,7 +65,9 @@ pub(super) struct Instance {
     pub limits: Arc<OutputLimits>,
     pub snapshot: watch::Sender<Option<Snapshot>>,
     pub warnings: Mutex<Vec<KeyWarning>>,
-    cluster_id: OnceLock<String>,
+    /// It is set before the stream threads start.
+    pub origin: OnceLock<Origin>,
+    pub is_stopping: Arc<AtomicBool>,
     pub routes: Mutex<Routes>,
     pub status: watch::Sender<Status>,
     signal: watch::Sender<Signal>,
@@ -82,7 +89,8 @@ impl Instance {
             limits: Arc::new(OutputLimits::new(producer_limit, plan.topics.len())),
             snapshot: watch::Sender::new(None),
             warnings: Mutex::default(),
-            cluster_id: OnceLock::new(),
+            origin: OnceLock::new(),
+            is_stopping: Arc::default(),
             routes: Mutex::default(),
             status: watch::Sender::new(Status { state: State::Rebalancing, has_started: false, error: None }),
             signal: watch::Sender::new(Signal::Run),
@@ -98,12 +106,27 @@ impl Instance {
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, Clock::system());
         instance.warn_of_keys();
+        let mut all = INSTANCES.lock();
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&instance));
+        drop(all);
         let supervised = instance.clone();
         spawn(None, "streams-main", move || {
             let error = supervise(&supervised, directory).err().map(Fault::into_error);
             supervised.finish(error);
         })?;
         Ok(instance)
+    }
+
+    /// An instance whose start was cancelled, as by a timeout, needs a moment to unlock its state directory.
+    pub async fn await_cancelled_start(directory: &Path) {
+        let all: Vec<_> = INSTANCES.lock().iter().filter_map(Weak::upgrade).collect();
+        for other in all {
+            let is_cancelled = other.is_stopping.load(Ordering::Relaxed) && !other.status.borrow().has_started;
+            if is_cancelled && other.config.state_dir.join(&other.id) == directory {
+                other.wait_for(|_| false).await;
+            }
+        }
     }
 
     fn warn_of_keys(&self) {
@@ -131,12 +154,24 @@ impl Instance {
     }
 
     pub fn mark(&self, topic: &str, id: [u8; 16]) -> TopicMark {
-        TopicMark::new(self.cluster_id.get().map_or("", String::as_str), topic, id)
+        TopicMark::new(self.origin.get().map_or("", |it| it.cluster_id.as_str()), topic, id)
     }
 
     /// Returns the mark of `topic` in the metadata of a committed offset.
     pub fn saved_mark(&self, metadata: &str, topic: &str) -> Option<TopicMark> {
         let wanted = self.mark(topic, [0; 16]).topic;
+        TopicMark::read(metadata).find(|mark| mark.topic == wanted)
+    }
+
+    /// Returns the origin of a commit that was made in another cluster.
+    pub fn moved_from(&self, metadata: &str) -> Option<Origin> {
+        Origin::read(metadata).filter(|saved| self.origin.get().is_some_and(|it| it.cluster_id != saved.cluster_id))
+    }
+
+    /// Like [`Instance::saved_mark`], for a commit of any cluster.
+    pub fn any_saved_mark(&self, metadata: &str, topic: &str) -> Option<TopicMark> {
+        let Some(origin) = self.moved_from(metadata) else { return self.saved_mark(metadata, topic) };
+        let wanted = TopicMark::new(&origin.cluster_id, topic, [0; 16]).topic;
         TopicMark::read(metadata).find(|mark| mark.topic == wanted)
     }
 
@@ -146,6 +181,7 @@ impl Instance {
     }
 
     pub fn signal(&self, signal: Signal) {
+        self.is_stopping.fetch_or(signal != Signal::Run, Ordering::Relaxed);
         self.signal.send_modify(|current| *current = signal.max(*current));
     }
 
@@ -306,7 +342,8 @@ impl Supervisor<'_> {
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
         let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let cluster = describer.describe_cluster(false).await?;
-        instance.cluster_id.get_or_init(|| cluster.cluster_id);
+        let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
+        changed_stores::check_application(instance, &commits)?;
         monitor::read_configs(instance, &describer).await;
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
         for preparation in instance.plan.prepare_codecs() {

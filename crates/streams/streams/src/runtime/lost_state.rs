@@ -13,13 +13,17 @@ use super::error::Fault;
 use super::instance::Instance;
 use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
-use super::{LostState, StreamsError};
-use crate::store::{Backend, ByteStore, StoreInfo};
-use crate::task::{CommitMetadata, TopicMark, TopicUse};
+use super::{LostState, StreamsError, changed_stores, moves};
+use crate::store::{Backend, ByteStore, CLUSTER_KEY, StoreInfo};
+use crate::task::{CommitMetadata, Position, TopicMark, TopicUse};
 
 pub(super) type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 
+/// The most offsets that markers take between a position's offset and its records. A coordinator can repeat a marker.
+const MAX_MARKERS: i64 = 8;
+
 /// What is known about one partition of a store.
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Evidence<'a> {
     store: &'a Arc<StoreInfo>,
     changelog: TopicPartition,
@@ -34,6 +38,10 @@ struct Evidence<'a> {
     mark: Option<TopicMark>,
     /// Whether this copy was already written to the changelog since the last commit.
     is_rewritten: bool,
+    /// Whether the last commit was made in another cluster, where the topic may have had another id.
+    has_moved: bool,
+    /// Whether the local copy is from before a move. It may have records whose offsets the changelog has used again.
+    has_diverged: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +69,7 @@ impl Evidence<'_> {
     }
 
     fn own_position(&self) -> Option<i64> {
-        self.position.filter(|_| self.origin == self.id)
+        self.position.filter(|_| self.origin == self.id && !self.has_diverged)
     }
 
     /// Whether the local copy includes the last commit.
@@ -81,6 +89,7 @@ impl Evidence<'_> {
     fn loss(&self, history: History) -> Option<Loss> {
         let (Range { start, end }, position) = (self.range.clone(), self.own_position());
         let (is_recreated, needed_from) = match self.mark {
+            Some(mark) if self.has_moved => ((end == 0 || self.is_rewritten) && mark.end > 0, Some(mark.start)),
             Some(mark) => (!mark.has_id(self.id) && mark.end > 0, Some(mark.start)),
             None => (history == History::Broken || (history == History::Continued && self.is_foreign()), position),
         };
@@ -110,6 +119,7 @@ impl Evidence<'_> {
     fn explain(&self, loss: Loss) -> String {
         let Evidence { store, changelog: TopicPartition { topic, partition }, range, .. } = self;
         let event = match loss {
+            Loss::Topic if self.has_moved => "is empty, but the offsets come from another cluster".to_owned(),
             Loss::Topic if self.origin == NO_ORIGIN => "is newer than the store".to_owned(),
             Loss::Topic => "was deleted".to_owned(),
             Loss::Head => format!("has lost its records before offset {}", range.start),
@@ -118,21 +128,37 @@ impl Evidence<'_> {
         format!("partition {partition} of {topic}, the changelog of store {}, {event}", store.name)
     }
 
-    fn error(&self, loss: Loss) -> Fault {
+    fn error(&self, instance: &Instance, loss: Loss) -> Fault {
         let first = if loss == Loss::Tail { "delete the changelog topic and " } else { "" };
         let holder = if self.is_current() { "this instance" } else { "the instance that last ran the task" };
-        stop(&format!(
-            "{}. The state directory is unchanged. To keep the state of a store on disk, {first}start only {holder} \
-             with `state.lost.action=rewrite`",
-            self.explain(loss)
-        ))
+        let risk = if self.has_moved { ", which may count the records after the offsets twice" } else { "" };
+        stop(
+            instance,
+            &format!(
+                "{}. The state directory is unchanged. To keep the state of a store on disk, {first}start only {holder} \
+             with `state.lost.action=rewrite`{risk}",
+                self.explain(loss)
+            ),
+        )
     }
 }
 
-fn stop(problem: &str) -> Fault {
+/// The command that makes the application process its input again.
+pub(super) fn reset_command(instance: &Instance) -> String {
+    let inputs = instance.subtopologies.iter().flat_map(|it| &it.source_topics);
+    format!(
+        "vltava kafka-streams-application-reset --bootstrap-server {} --application-id {} --input-topics {}",
+        instance.config.consumer.client.bootstrap_servers.join(","),
+        instance.id,
+        Vec::from_iter(inputs.map(String::as_str)).join(",")
+    )
+}
+
+pub(super) fn stop(instance: &Instance, problem: &str) -> Fault {
     Fault::Fatal(StreamsError::LostState(format!(
-        "{problem}. To process the input again, reset the application with `kafka-streams-application-reset \
-         --input-topics`. To continue without the lost records, start once with `state.lost.action=accept`"
+        "{problem}. To process the input again, stop all instances and run `{}`. To continue with what the topics \
+         have, start once with `state.lost.action=accept`",
+        reset_command(instance)
     )))
 }
 
@@ -173,7 +199,10 @@ impl<'a> Survey<'a> {
         let (action, is_standby) = (instance.config.lost_state, commits.is_none());
         let inputs = topics::task_inputs(instance, self.topics, task);
         let is_doubtful = |it: &Evidence<'_>| {
-            it.loss(History::Continued).is_some() || (!it.expires && it.range.start > 0) || it.lacks_head()
+            it.has_diverged
+                || it.loss(History::Continued).is_some()
+                || (!it.expires && it.range.start > 0)
+                || it.lacks_head()
         };
         let fetched;
         let commits = match commits {
@@ -190,8 +219,12 @@ impl<'a> Survey<'a> {
         };
         let own = || inputs.iter().filter_map(|input| commits.get(input)).map(|commit| &commit.metadata);
         let saved = |topic: &str| own().find_map(|metadata| instance.saved_mark(metadata, topic));
+        if !is_standby {
+            changed_stores::check_task(instance, task.subtopology, own())?;
+        }
         for it in &mut stores {
-            it.mark = saved(&it.changelog.topic);
+            it.mark = own().find_map(|metadata| instance.any_saved_mark(metadata, &it.changelog.topic));
+            it.has_moved = it.mark.is_some() && saved(&it.changelog.topic).is_none();
             it.is_rewritten = it.mark.is_some_and(|mark| claim.rewritten.contains(&mark));
         }
         let mut history = if own().all(String::is_empty) { History::None } else { History::Continued };
@@ -210,11 +243,14 @@ impl<'a> Survey<'a> {
         let remedies: Vec<_> = remedies.collect();
         let blocker = stores.iter().zip(&remedies).find_map(|(it, remedy)| match (*remedy)? {
             (loss, Remedy::Wait) => Some(Fault::Retry(it.explain(loss))),
-            (loss, Remedy::Stop) => Some(it.error(loss)),
+            (loss, Remedy::Stop) => Some(it.error(instance, loss)),
             _ => None,
         });
         let blocker = blocker.or(lost_output.as_ref().filter(|_| action == LostState::Stop).map(|problem| {
-            stop(&format!("{problem}. If changelogs were deleted too, `state.lost.action=rewrite` keeps their stores"))
+            stop(
+                instance,
+                &format!("{problem}. If changelogs were deleted too, `state.lost.action=rewrite` keeps their stores"),
+            )
         }));
         if let Some(fault) = blocker {
             for (it, remedy) in stores.iter().zip(remedies) {
@@ -223,6 +259,11 @@ impl<'a> Survey<'a> {
                 }
             }
             return Err(fault);
+        }
+        for (it, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
+            if let Some(position) = own().filter_map(|metadata| Position::read(metadata, &it.store.name)).max() {
+                check_position(instance, it, position).await?;
+            }
         }
         lost_output.iter().for_each(|problem| tracing::warn!("{problem}"));
         let stream_time = own().filter_map(|it| CommitMetadata::decode(it)).map(|it| it.partition_time).max();
@@ -261,6 +302,10 @@ impl<'a> Survey<'a> {
                 tracing::warn!("{}; continuing with what the changelog has", it.explain(loss));
                 claim.stale.insert(it.store.id);
             }
+            None if it.has_diverged => {
+                mark.end = it.mark.map_or(mark.end, |saved| saved.end);
+                claim.stale.insert(it.store.id);
+            }
             None => {
                 mark.end = it.mark.filter(|saved| saved.has_id(it.id)).map_or(mark.end, |saved| saved.end);
                 // Retention has passed the offset of an idle store. A rebuild would only lose rows.
@@ -296,6 +341,11 @@ impl<'a> Survey<'a> {
             let (origin, backend) = claim.inspect(self.storage, store, id)?;
             let (range, position) = (self.ranges[&changelog].clone(), backend.offset(task.partition)?);
             let expires = topics::has_retention(&self.instance.subtopologies, topic);
+            let mut tag = Vec::new();
+            let has_diverged = match self.instance.origin.get() {
+                Some(origin) if backend.get(CLUSTER_KEY, &mut tag)? => tag != origin.tag(),
+                origin => origin.is_some_and(|it| it.moves > 0) && position.is_some(),
+            };
             found.push(Evidence {
                 store,
                 changelog,
@@ -307,6 +357,8 @@ impl<'a> Survey<'a> {
                 position,
                 mark: None,
                 is_rewritten: false,
+                has_moved: false,
+                has_diverged,
             });
         }
         Ok(found)
@@ -337,6 +389,37 @@ impl<'a> Survey<'a> {
         }
         Ok(history)
     }
+}
+
+/// Checks that a changelog has the records of the last exactly-once commit, and no later ones.
+async fn check_position(instance: &Instance, it: &Evidence<'_>, position: Position) -> Result<(), Fault> {
+    let Position { offset, records } = position;
+    let end = offset.saturating_add(records);
+    // A marker follows the records, and that of the previous commit may precede them.
+    let markers = if records > 0 { 2 } else { 1 };
+    let is_other_topic = it.mark.is_some_and(|mark| !mark.has_id(it.id));
+    if !instance.config.is_exactly_once() || (!it.has_moved && (is_other_topic || it.range.end - markers <= end)) {
+        return Ok(());
+    }
+    let range = offset.max(it.range.start)..it.range.end;
+    let (count, last) = moves::committed_records(instance, &it.changelog, range, records.saturating_add(1)).await?;
+    // Compaction can hide later records from the count.
+    let is_newer = count > records || (it.has_moved && last >= Some(end.saturating_add(MAX_MARKERS)));
+    // An operator can repair a row with a plain producer, which writes no marker.
+    let is_repaired = !it.has_moved && last == Some(it.range.end - 1);
+    let event = if is_newer && !is_repaired {
+        "is newer than the committed offsets, so records would count twice"
+    } else if it.has_moved && count == 0 && records > 0 && offset >= it.range.start {
+        "lacks the last commit"
+    } else {
+        return Ok(());
+    };
+    let problem = format!("{}, the changelog of store {}, {event}", it.changelog, it.store.name);
+    if instance.config.lost_state == LostState::Stop {
+        return Err(stop(instance, &problem));
+    }
+    tracing::warn!("{problem}; continuing as `state.lost.action` allows");
+    Ok(())
 }
 
 /// Appends all entries of the local copy to the changelog, and returns its new end. It can be repeated after a crash.

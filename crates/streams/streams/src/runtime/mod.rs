@@ -28,6 +28,7 @@ mod clients {
         if cfg!(test) { u64::MAX / 2 } else { ::runtime::Random::system().next_u64() }
     }
 }
+mod changed_stores;
 mod config;
 mod error;
 mod global;
@@ -38,6 +39,7 @@ mod key_warnings;
 mod lost_state;
 mod metrics;
 mod monitor;
+mod moves;
 mod output;
 mod properties;
 mod routing;
@@ -96,8 +98,10 @@ pub struct Streams {
 struct AbortOnDrop(Arc<Instance>);
 
 impl Streams {
-    /// Locks the state directory, checks the source topics and starts the threads. It does not wait for an assignment.
+    /// Locks the state directory, checks the topics and the stores, and starts the threads.
+    /// It does not wait for an assignment.
     pub async fn start(topology: Topology, config: StreamsConfig) -> Result<Streams, StreamsError> {
+        Instance::await_cancelled_start(&config.state_dir.join(topology.application_id())).await;
         let instance = Instance::start(&topology, config)?;
         let streams = Streams { _guard: Arc::new(AbortOnDrop(instance.clone())), instance };
         match streams.instance.wait_for(|status| status.has_started).await {

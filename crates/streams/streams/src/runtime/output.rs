@@ -172,8 +172,11 @@ impl Output {
                     break;
                 }
             };
-            // A duplicate may have no offset. The store then saves an earlier one, and replays a little more.
-            self.ends.extend(last.and_then(|last| last.offset).map(|offset| (partition, offset + 1)));
+            // A duplicate may have no offset. The store then keeps that of an earlier commit, and replays a little more.
+            match last.and_then(|last| last.offset) {
+                Some(offset) => self.ends.insert(partition, offset + 1),
+                None => self.ends.remove(&partition),
+            };
         }
         Ok(())
     }

@@ -81,6 +81,8 @@ impl StreamsConfig {
             ("state.lost.action", "rewrite") => self.lost_state = LostState::Rewrite,
             ("state.lost.action", "accept") => self.lost_state = LostState::Accept,
             ("state.lost.action", _) => return Err(invalid(key, value, "stop, rewrite or accept")),
+            ("state.changed.action", "stop" | "accept") => self.accepts_changed_stores = value == "accept",
+            ("state.changed.action", _) => return Err(invalid(key, value, "stop or accept")),
             ("state.dir", _) => self.state_dir = value.into(),
             ("statestore.cache.max.bytes" | "cache.max.bytes.buffering", _) => self.cache_bytes = number(key, value)?,
             ("statestore.disk.memory.bytes", _) => self.disk_memory_bytes = number(key, value)?,

@@ -5,7 +5,7 @@
 //! 1. Fetch the committed offsets. This waits until the previous owner's pending transaction has ended. An input
 //!    without one gets its start offset now, so that every commit has offsets and the group can reject a zombie's.
 //! 2. Fetch the changelogs' high watermarks. They are now past everything that the previous owner has committed.
-//! 3. Check that the changelogs still have the committed state (`lost_state.rs`).
+//! 3. Check that the changelogs have the committed state, and no later one (`lost_state.rs`).
 //! 4. Read the changelogs up to there with `read_committed`.
 
 use std::collections::BTreeMap;
@@ -29,6 +29,7 @@ use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
 use super::{Metrics, StreamsConfig, TaskState};
 use crate::data::millis;
+use crate::store::CLUSTER_KEY;
 use crate::task::{InputOffset, Overflow, Task, TaskConfig};
 use crate::topology::{TopicId, TopicKind};
 
@@ -260,6 +261,9 @@ impl Tasks {
             error_handler: config.error_handler.clone(),
             limits: Some(limits.clone()),
             host: config.host.clone(),
+            is_stopping: self.instance.is_stopping.clone(),
+            origin: self.instance.origin.get().cloned(),
+            saves_positions: config.is_exactly_once(),
         };
         let (claim, storage) = (self.claims.get_mut(&id).expect("the task is claimed"), &self.storage);
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
@@ -269,6 +273,9 @@ impl Tasks {
         let mut changelogs = Vec::new();
         for (store, backend) in task.stores() {
             let Some(topic) = store.changelog else { continue };
+            if let Some(origin) = self.instance.origin.get() {
+                backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag()))].into(), None)?;
+            }
             let position = backend.offset(id.partition)?;
             let partition = partition(topic);
             let (range, expires) = (&ranges[&partition], topics::has_retention(subtopologies, &partition.topic));

@@ -11,6 +11,7 @@ use super::backend::{Backend, Visitor, WriteBatch};
 use super::layout::{INDEX, Layout, STORE_TIME_KEY, TimedKey, plain_key};
 use crate::StoreError;
 use crate::binary::Reader;
+use crate::task::Position;
 
 /// The number of entries that a paged scan holds in memory at once.
 const PAGE_ENTRIES: usize = 1024;
@@ -46,6 +47,8 @@ pub(crate) struct ByteStore {
     pub written_end: i64,
     /// The offset that the backend has saved, or a lower one.
     pub saved_offset: i64,
+    /// The position of the last commit that has written to the changelog.
+    last_position: Option<Position>,
     uncommitted: WriteBatch,
     uncommitted_bytes: usize,
     /// The largest time that was put, or -1. Retention counts back from it.
@@ -70,6 +73,7 @@ impl ByteStore {
             backend,
             written_end: 0,
             saved_offset: 0,
+            last_position: None,
             uncommitted: WriteBatch::new(),
             uncommitted_bytes: 0,
             time,
@@ -86,6 +90,12 @@ impl ByteStore {
 
     pub fn count_changelog_record(&mut self) {
         self.written_end = self.written_end.max(self.saved_offset) + 1;
+    }
+
+    /// Where the changelog ends after the next commit.
+    pub fn position(&self) -> Position {
+        let pending = Position { offset: self.saved_offset, records: (self.written_end - self.saved_offset).max(0) };
+        self.last_position.filter(|_| pending.records == 0).unwrap_or(pending)
     }
 
     pub fn uncommitted_bytes(&self) -> usize {
@@ -326,6 +336,7 @@ impl ByteStore {
         if self.uncommitted.is_empty() && offset.is_none() {
             return Ok(());
         }
+        self.last_position = Some(self.position()).filter(|it| it.records > 0);
         self.saved_offset = offset.map_or(self.saved_offset, |(_, offset)| offset);
         let is_timed = self.info.layout.is_timed();
         if is_timed {

@@ -17,6 +17,8 @@ use crate::codec::{put_session_suffix, put_window_suffix};
 pub(super) const ENTRY: u8 = 0;
 pub(super) const INDEX: u8 = 1;
 pub(super) const STORE_TIME_KEY: &[u8] = &[2];
+/// The cluster whose changelog the store has followed.
+pub(crate) const CLUSTER_KEY: &[u8] = &[3];
 
 /// The kind of a store, which decides its changelog keys and topic configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +44,20 @@ pub(super) struct TimedKey<'a> {
     pub key: &'a [u8],
     pub time: i64,
     pub discriminator: i64,
+}
+
+/// Commits save this text, so it must not change.
+impl std::fmt::Display for Layout {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Layout::KeyValue => "key-value",
+            Layout::Suppress => "suppression",
+            Layout::Window { .. } => "window",
+            Layout::Join => "join",
+            Layout::Session => "session",
+            Layout::Versioned => "versioned",
+        })
+    }
 }
 
 impl Layout {

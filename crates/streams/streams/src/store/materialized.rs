@@ -23,6 +23,7 @@ pub struct Materialized {
     pub(crate) in_memory: bool,
     pub(crate) has_changelog: bool,
     pub(crate) emits_every_update: bool,
+    pub(crate) aspects: BTreeMap<String, String>,
     changelog_configs: BTreeMap<String, String>,
 }
 
@@ -37,6 +38,7 @@ impl Materialized {
             in_memory: false,
             has_changelog: true,
             emits_every_update: false,
+            aspects: BTreeMap::new(),
             changelog_configs: BTreeMap::new(),
         }
     }
@@ -81,6 +83,22 @@ impl Materialized {
     /// Sets a topic configuration of the changelog.
     pub fn changelog_config(mut self, key: impl Into<String>, value: impl Into<String>) -> Materialized {
         self.changelog_configs.insert(key.into(), value.into());
+        self
+    }
+
+    /// Adds to what the store is built for, such as `built_for("unit", "cents")`. The application does not start if
+    /// the store was built with another value; see `state.changed.action`.
+    ///
+    /// The library itself records the operator, the windows and the codecs, but cannot compare closures. A new aspect,
+    /// or another value of the aspect `function`, only causes a warning.
+    pub fn built_for(mut self, aspect: impl Into<String>, value: impl Into<String>) -> Materialized {
+        self.aspects.insert(aspect.into(), value.into());
+        self
+    }
+
+    /// Names the operator, unless a caller has.
+    pub(crate) fn of_operator(mut self, operator: &str) -> Materialized {
+        self.aspects.entry("operator".to_owned()).or_insert_with(|| operator.to_owned());
         self
     }
 

@@ -163,6 +163,7 @@ impl Topology {
         value: impl Codec<V>,
     ) -> WindowStore<K, V> {
         let (options, size) = (store.into(), millis(size));
+        self.define(&options.name, "windows", &format!("{size} ms"));
         let (layout, retention) = (Layout::Window { size }, self.window_retention(&options, size));
         let (id, codecs) =
             self.processor_store(&options, layout, retention, SharedCodec::new(key), SharedCodec::new(value));
@@ -198,6 +199,7 @@ impl Topology {
                 options.name
             ));
         }
+        self.define(&options.name, "operator", "process");
         let codecs = self.store_codecs(&options.name, key, value);
         (self.add_store(None, options, layout, retention, Some(codecs.erased())).id, Arc::new(codecs))
     }

@@ -12,7 +12,7 @@ use crate::codec::CodecError;
 use crate::error::Flow;
 use crate::store::{ByteStore, StoreId};
 use crate::topology::{Plan, TopicId};
-use crate::{BoxError, ErrorAction, Failure, FailureKind, StoreError, TaskError};
+use crate::{BoxError, ErrorAction, Failure, FailureKind, RecordPart, StoreError, TaskError};
 
 /// The maximum number of topics that one task writes, including those that are chosen at run time.
 const MAX_TOPICS: usize = 100_000;
@@ -111,6 +111,9 @@ pub(crate) struct Context {
     pub waker: Waker,
     pub counters: Counters,
     pub(super) drop_logs: DropLogs,
+    /// The part of the input record that cannot be decoded, until the failure is reported.
+    pub(super) failed_part: Option<RecordPart>,
+    pub(super) checks_timestamps: bool,
     pub(super) output: RecordQueue<Destination>,
     pub(super) overflow: Option<Overflow>,
     pub(super) dead_letters: Vec<DeadLetter>,
@@ -141,6 +144,8 @@ impl Context {
             waker: Waker::noop().clone(),
             counters: Counters::default(),
             drop_logs: DropLogs::default(),
+            failed_part: None,
+            checks_timestamps: plan.checks_timestamps,
             output: RecordQueue::default(),
             overflow: None,
             dead_letters: Vec::new(),
@@ -355,6 +360,13 @@ impl Context {
         Ok(())
     }
 
+    /// Notes which part of an input record a codec has rejected.
+    #[cold]
+    pub fn in_part(&mut self, part: RecordPart, error: CodecError) -> CodecError {
+        self.failed_part = matches!(error, CodecError::Invalid(_)).then_some(part);
+        error
+    }
+
     /// The same for a key or a value that cannot be encoded. Call it only before the operator changes its state.
     #[cold]
     pub fn fail_encoding(&mut self, error: CodecError) -> Flow {
@@ -374,7 +386,7 @@ impl Context {
 
     fn failure(&self, kind: FailureKind, error: BoxError) -> Failure {
         let topic = self.record.topic.map(|topic| self.topic_name(topic).to_string());
-        Failure { kind, topic, partition: self.partition, offset: self.record.offset, error }
+        Failure { kind, topic, partition: self.partition, offset: self.record.offset, part: self.failed_part, error }
     }
 }
 

@@ -1,22 +1,29 @@
 //! Counts the records that a task drops or skips, and logs their positions at a limited rate.
 
 use std::fmt::Display;
+use std::ops::Range;
 use std::time::Duration;
 
 use observe::Seldom;
 
 use super::{Context, Route};
 use crate::error::Flow;
-use crate::{Failure, FailureKind};
+use crate::{BoxError, Failure, FailureKind};
 
 /// The limit for each task and each cause.
 const MAX_LINES_PER_MINUTE: u32 = 10;
+
+/// The years 2001 to 2096 in seconds.
+const SECONDS: Range<i64> = 1_000_000_000..4_000_000_000;
+/// This is the year 1973 in microseconds, and 5138 in milliseconds.
+const MIN_MICROSECONDS: i64 = 100_000_000_000_000;
 
 #[derive(Default)]
 pub(super) struct DropLogs {
     null: Seldom,
     late: Seldom,
     failed: Seldom,
+    has_warned_of_unit: bool,
 }
 
 impl Context {
@@ -38,6 +45,34 @@ impl Context {
     pub(super) fn skip_record(&mut self, action: &str, failure: &Failure) {
         self.counters.failed += 1;
         self.log_drop(&self.drop_logs.failed, &format_args!("{action}: {failure}"));
+    }
+
+    /// Fails, or warns once, if a timestamp does not seem to be in milliseconds.
+    #[inline]
+    pub fn check_timestamp(&mut self, timestamp: i64) -> Result<(), BoxError> {
+        let is_suspect = timestamp >= MIN_MICROSECONDS || SECONDS.contains(&timestamp);
+        if is_suspect && !self.drop_logs.has_warned_of_unit { self.report_unit(timestamp) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn report_unit(&mut self, timestamp: i64) -> Result<(), BoxError> {
+        let effect = match SECONDS.contains(&timestamp) {
+            true => "seconds, and counts as a time in 1970",
+            false => "microseconds or nanoseconds, and makes the records after it late",
+        };
+        let problem = format!("the timestamp {timestamp} looks like {effect}; convert it to milliseconds");
+        if self.checks_timestamps {
+            return Err(problem.into());
+        }
+        self.drop_logs.has_warned_of_unit = true;
+        let topic = self.record.topic.map(|topic| &**self.topic_name(topic));
+        tracing::warn!(
+            topic,
+            partition = self.partition,
+            offset = self.record.offset,
+            "{problem}, or reject such records with `check_timestamps`"
+        );
+        Ok(())
     }
 
     /// Fails, or warns once, if the record is not in the partition to which a repartition topic sends its key.

@@ -73,10 +73,13 @@ impl Input {
             self.idle_since = None;
             (cx.record.topic, cx.record.offset) = (Some(self.topic), offset);
             let error = match self.source.decode(cx, &record) {
-                Ok(timestamp @ 0..=MAX_TIMESTAMP) => {
-                    self.head_time = Some(timestamp);
-                    break;
-                }
+                Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
+                    Ok(()) => {
+                        self.head_time = Some(timestamp);
+                        break;
+                    }
+                    Err(error) => error,
+                },
                 Ok(timestamp) => {
                     format!("the timestamp {timestamp} is out of range; set one with `with_timestamps`").into()
                 }
@@ -86,6 +89,7 @@ impl Input {
             };
             self.enter(cx, offset, &record, record.timestamp);
             cx.fail(FailureKind::Decode, error)?;
+            cx.failed_part = None;
             cx.write_dead_letters(Some(&record));
             cx.needs_commit = true;
             self.queue.pop();

@@ -2,6 +2,7 @@
 //!
 //! A mark is a named number in the commit metadata, which Java and earlier versions ignore. The name is `#` and three
 //! hexadecimal numbers: the topic's hash, the hash of its id, and the start offset. The number is the end offset.
+//! A [`Position`] and an [`Origin`] are named numbers too, whose names start with `+` and `!`.
 
 use vltava_client::murmur2;
 
@@ -27,6 +28,59 @@ pub(crate) enum TopicUse {
     RepartitionOutput,
 }
 
+/// Where an exactly-once commit ends in a changelog: after `records` committed records from `offset` on. The end offset
+/// itself is known only after the acknowledgements, and the commit does not wait for them before it sends its offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    pub offset: i64,
+    pub records: i64,
+}
+
+impl Position {
+    fn prefix(store: &str) -> String {
+        format!("+{:08x}", murmur2(store.as_bytes()))
+    }
+
+    pub fn read(metadata: &str, store: &str) -> Option<Position> {
+        let prefix = Position::prefix(store);
+        CommitMetadata::entries(metadata).find_map(|(name, records)| {
+            Some(Position { offset: i64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok()?, records })
+        })
+    }
+
+    pub(super) fn entry(self, store: &str) -> (String, i64) {
+        (format!("{}{:x}", Position::prefix(store), self.offset), self.records)
+    }
+}
+
+/// The cluster in which a commit was made.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub cluster_id: String,
+    /// `vltava.loss.id`, which changes with each restore and failover. It is empty before the first one.
+    pub loss_id: String,
+    /// How often the application has moved to another cluster.
+    pub moves: i64,
+}
+
+impl Origin {
+    pub fn read(metadata: &str) -> Option<Origin> {
+        CommitMetadata::entries(metadata).find_map(|(name, moves)| {
+            let (loss_id, cluster_id) = name.strip_prefix('!')?.split_once(' ')?;
+            Some(Origin { cluster_id: cluster_id.to_owned(), loss_id: loss_id.to_owned(), moves })
+        })
+    }
+
+    pub fn entry(&self) -> (String, i64) {
+        (format!("!{} {}", self.loss_id, self.cluster_id), self.moves)
+    }
+
+    /// What a local store saves. After a failback the cluster is the same again, but its changelogs are not.
+    pub fn tag(&self) -> Vec<u8> {
+        format!("{} {}", self.moves, self.cluster_id).into_bytes()
+    }
+}
+
 impl TopicMark {
     pub fn new(cluster_id: &str, topic: &str, id: [u8; 16]) -> TopicMark {
         TopicMark { topic: murmur2(format!("{cluster_id}/{topic}").as_bytes()), id: murmur2(&id), start: 0, end: 0 }
@@ -38,7 +92,7 @@ impl TopicMark {
 
     /// Returns the marks in the metadata of a committed offset.
     pub fn read(metadata: &str) -> impl Iterator<Item = TopicMark> + use<> {
-        CommitMetadata::decode(metadata).into_iter().flat_map(|it| it.clocks).filter_map(|(name, end)| {
+        CommitMetadata::entries(metadata).filter_map(|(name, end)| {
             let digits = name.strip_prefix('#')?;
             let hash = |at: usize| u32::from_str_radix(digits.get(at..at + 8)?, 16).ok();
             Some(TopicMark {

@@ -42,6 +42,11 @@ impl CommitMetadata {
         self.encode()
     }
 
+    /// The named numbers in the metadata of a committed offset.
+    pub fn entries(text: &str) -> impl Iterator<Item = (String, i64)> + use<> {
+        CommitMetadata::decode(text).into_iter().flat_map(|it| it.clocks)
+    }
+
     /// Returns `None` for metadata that another tool wrote, such as an offset reset.
     pub fn decode(text: &str) -> Option<CommitMetadata> {
         let bytes = STANDARD.decode(text).ok()?;

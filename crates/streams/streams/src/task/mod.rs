@@ -49,12 +49,13 @@ mod tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 pub(crate) use context::{Clock, Context, Overflow, RecordContext, Slot};
 use input::Input;
 pub(crate) use limits::OutputLimits;
-pub(crate) use marks::{TopicMark, TopicUse};
+pub(crate) use marks::{Origin, Position, TopicMark, TopicUse};
 pub(crate) use metadata::CommitMetadata;
 pub use records::Headers;
 pub(crate) use records::{Destination, RecordRef, Route};
@@ -63,7 +64,7 @@ use crate::codec::Fetch;
 use crate::data::MAX_TIMESTAMP;
 use crate::error::Flow;
 use crate::store::{Backend, BackendProvider, ByteStore, StoreId, StoreInfo};
-use crate::topology::{Hook, Plan, Subtopology, TopicId};
+use crate::topology::{Definition, Hook, Plan, Subtopology, TopicId};
 use crate::{ErrorHandler, FailureKind, Host, TaskError};
 
 /// [`Task::process`] returns when the output holds this many bytes.
@@ -82,6 +83,12 @@ pub(crate) struct TaskConfig {
     /// Whether a misplaced record of those inputs is an error. Otherwise only a table's row causes a warning.
     pub checks_partitions: bool,
     pub host: Option<Arc<dyn Host>>,
+    /// Once it is set, the task takes no further record.
+    pub is_stopping: Arc<AtomicBool>,
+    /// The cluster, which each commit saves.
+    pub origin: Option<Origin>,
+    /// Whether commits save the positions of the changelogs, which only transactions keep exact.
+    pub saves_positions: bool,
 }
 
 /// Record counts since the task was created.
@@ -187,6 +194,16 @@ impl Task {
         })
     }
 
+    /// What the commits of an input save for the checks at the next start, the most important first.
+    fn evidence(&self, input: usize) -> impl Iterator<Item = (String, i64)> {
+        let config = &self.cx.config;
+        let logged = self.cx.stores.iter().flatten().filter(|it| config.saves_positions && it.info.changelog.is_some());
+        (config.origin.iter().map(Origin::entry))
+            .chain(self.marks(input).map(|mark| mark.entry()))
+            .chain(logged.map(|store| store.position().entry(&store.info.name)))
+            .chain(self.subtopology.definitions.iter().map(Definition::entry))
+    }
+
     /// The offset after the last record that was added to an input.
     pub fn position(&self, input: usize) -> Option<i64> {
         self.inputs[input].position
@@ -194,7 +211,9 @@ impl Task {
 
     /// Sets the committed offset of an input, and restores the stream times from its metadata.
     pub fn resume(&mut self, committed: &InputOffset) {
-        self.cx.needs_commit |= self.marks(committed.input).ne(TopicMark::read(&committed.metadata));
+        let saved =
+            CommitMetadata::entries(&committed.metadata).filter(|(name, _)| name.starts_with(['!', '#', '+', '=']));
+        self.cx.needs_commit |= self.evidence(committed.input).ne(saved);
         let input = &mut self.inputs[committed.input];
         input.position = Some(committed.offset);
         // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
@@ -260,6 +279,9 @@ impl Task {
         for _ in 0..max_records {
             if self.cx.saturated_operators > 0 {
                 return Ok(Pause::Calls);
+            }
+            if self.cx.config.is_stopping.load(Ordering::Relaxed) {
+                return Ok(Pause::Empty);
             }
             match input::choose(&mut self.inputs, &mut self.cx)? {
                 Ok(input) => {
@@ -369,7 +391,11 @@ impl Task {
                 if task.cx.pending_calls > 0 {
                     return Ok(None);
                 }
-                if !task.cx.has_dirty_cache {
+                if task.cx.has_dirty_cache {
+                    continue;
+                }
+                task.run(Hook::Commit)?;
+                if !task.cx.has_dirty_cache && task.cx.pending_calls == 0 {
                     return Ok(Some(task.offsets()));
                 }
             }
@@ -381,7 +407,7 @@ impl Task {
         let clocks: Vec<_> = clocks.filter(|(_, time)| *time >= 0).collect();
         let offset = |(index, input): (usize, &Input)| {
             let metadata = CommitMetadata { partition_time: input.time, clocks: clocks.clone() };
-            let metadata = metadata.encode_with(self.marks(index).map(|mark| mark.entry()));
+            let metadata = metadata.encode_with(self.evidence(index));
             Some(InputOffset { input: index, offset: input.next_offset()?, metadata })
         };
         self.inputs.iter().enumerate().filter_map(offset).collect()
@@ -441,5 +467,18 @@ impl Task {
 
     pub fn counters(&self) -> Counters {
         self.cx.counters
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        if self.subtopology.hooks[Hook::Close as usize].is_empty() || std::thread::panicking() {
+            return;
+        }
+        // A failed task closes its processors too.
+        self.has_failed = false;
+        if let Err(error) = self.in_host(self.cx.wall_clock, |task| task.run(Hook::Close)) {
+            tracing::warn!(%error, "cannot close a processor");
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::Definition;
 use crate::codec::{CodecError, Fetch};
 use crate::error::Flow;
 use crate::store::{StoreId, StoreInfo};
@@ -71,6 +72,10 @@ pub(crate) enum Hook {
     Poll,
     /// Caches must write and emit their dirty rows.
     Flush,
+    /// The task is about to commit. This can repeat before one commit.
+    Commit,
+    /// The task is being dropped.
+    Close,
     /// Caches, which are clean, must release their memory.
     Evict,
 }
@@ -117,6 +122,9 @@ pub(super) struct Graph {
     pub problems: Vec<String>,
     pub is_frozen: bool,
     pub checks_partitions: bool,
+    pub checks_timestamps: bool,
+    /// By the name of the store.
+    pub definitions: BTreeMap<String, Definition>,
 }
 
 impl Graph {

@@ -4,6 +4,7 @@
 //! parent's [`Port`]. Everything that an operator changes is in the task's [`Context`]: stores, [`Slot`]s and
 //! [`Clock`]s. [`Plan`] splits the graph into sub-topologies.
 
+mod definition;
 mod describe;
 mod graph;
 mod plan;
@@ -13,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub(crate) use definition::Definition;
 use graph::{Graph, Node};
 pub(crate) use graph::{Hook, HookFn, NodeId, Source, TopicId, TopicKind};
 use parking_lot::{Mutex, MutexGuard};
@@ -46,6 +48,12 @@ impl Topology {
     /// partitioner gives its key. Kafka Streams does not check this, and its joins miss such records.
     pub fn check_partitions(&self) {
         self.edit().checks_partitions = true;
+    }
+
+    /// Passes a record to the error handler if its timestamp looks like seconds, microseconds or nanoseconds: if it is
+    /// between 12 January and 16 February 1970, or after the year 5000. By default, each task warns of the first one.
+    pub fn check_timestamps(&self) {
+        self.edit().checks_timestamps = true;
     }
 
     /// Returns the application id.
@@ -153,6 +161,8 @@ impl Topology {
         codecs: Option<ErasedCodecs>,
     ) -> Arc<StoreInfo> {
         let changelog = self.changelog_name(&options.name);
+        self.define(&options.name, "layout", &layout.to_string());
+        options.aspects.iter().for_each(|(aspect, value)| self.define(&options.name, aspect, value));
         let mut graph = self.edit();
         let id = StoreId(graph.stores.len());
         let is_global = node.is_some_and(|node| graph.nodes[node.0].is_global());
@@ -168,6 +178,12 @@ impl Topology {
             graph.nodes[node.0].stores.push(id);
         }
         info
+    }
+
+    /// Records an aspect of what a store is built for.
+    pub(crate) fn define(&self, store: &str, aspect: &str, value: &str) {
+        let empty = || Definition { store: store.to_owned(), ..Definition::default() };
+        self.edit().definitions.entry(store.to_owned()).or_insert_with(empty).set(aspect, value);
     }
 
     /// Adds a store that an operator uses for itself, and that cannot be queried.
@@ -231,6 +247,8 @@ impl Topology {
         key: SharedCodec<K>,
         value: SharedCodec<V>,
     ) -> Codecs<K, V> {
+        self.define(store, "key codec", &key.format_name());
+        self.define(store, "value codec", &value.format_name());
         let field = Field { store: Some(store.into()), ..Field::value(&self.changelog_name(store)).written() };
         Codecs { key: self.bind(key, Field { is_key: true, ..field.clone() }), value: self.bind(value, field) }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::Definition;
 use super::graph::{Graph, Hook, HookFn, NodeId, PrepareFn, Source, Topic, TopicId};
 use crate::TopologyError;
 use crate::codec::Fetch;
@@ -25,6 +26,7 @@ pub(crate) struct Plan {
     pub slots: usize,
     pub clocks: usize,
     pub checks_partitions: bool,
+    pub checks_timestamps: bool,
     codecs: Vec<PrepareFn>,
 }
 
@@ -38,6 +40,8 @@ pub(crate) struct Subtopology {
     pub copartition_groups: Vec<BTreeSet<TopicId>>,
     /// The stores that each task has its own copy of.
     pub stores: BTreeSet<StoreId>,
+    /// Those of the stores whose content outlives a restart.
+    pub definitions: Vec<Definition>,
     pub clocks: Vec<(Clock, String)>,
     /// The functions for each [`Hook`], upstream operators first.
     pub hooks: [Vec<HookFn>; Hook::COUNT],
@@ -59,6 +63,7 @@ impl Plan {
             slots: graph.slots,
             clocks: graph.clocks.len(),
             checks_partitions: graph.checks_partitions,
+            checks_timestamps: graph.checks_timestamps,
             codecs,
         }
     }
@@ -77,11 +82,15 @@ impl Subtopology {
             hooks[*event as usize].push(run.clone());
         }
         let clocks = graph.clocks.iter().enumerate().filter(|(_, (node, _))| ids.contains(node));
+        let stores: BTreeSet<StoreId> = nodes().flat_map(|node| node.stores.iter().copied()).collect();
+        let lasting = stores.iter().map(|id| &graph.stores[id.0]).filter(|it| it.changelog.is_some() || !it.in_memory);
+        let definitions = lasting.filter_map(|store| graph.definitions.get(&store.name)).cloned().collect();
         Subtopology {
             sources: nodes().flat_map(|node| node.reads.iter().cloned()).collect(),
             sinks: nodes().filter_map(|node| node.writes).collect(),
             copartition_groups: copartition_groups(graph, ids),
-            stores: nodes().flat_map(|node| node.stores.iter().copied()).collect(),
+            stores,
+            definitions,
             clocks: clocks.map(|(index, (_, name))| (Clock(index), name.clone())).collect(),
             hooks,
         }

@@ -66,7 +66,14 @@ fn json_rejects_input_that_an_untyped_value_would_round() {
         assert!(error.contains("would round the number at byte 9"), "{error}");
         assert!(read(format!(r#"[{number},{{"a":"{number}","b":0.5}}]"#)).is_ok(), "{number}");
     }
-    for number in ["18446744073709551615", "0.30000000000000004", "80046999920793.12", "1.50000000000000000000"] {
+    for number in [
+        "18446744073709551615",
+        "0.30000000000000004",
+        "80046999920793.12",
+        "1.50000000000000000000",
+        "0.10000000000000000555",
+        "1234567890.1199999",
+    ] {
         assert!(read(format!(r#"[0,{{"a":{number}}}]"#)).is_ok(), "{number}");
     }
 }

@@ -21,19 +21,25 @@ fn record_that_cannot_be_decoded_stops_the_task_by_default() {
     let cases = [
         (
             RawRecord::new("in", None, Some(b"1"), 0),
+            "the key of ",
             "the key is null; use the codec `Opt(..)` or `Ignore` to accept null",
         ),
-        (RawRecord::new("in", Some(b"a"), Some(b"\xff"), 0), "invalid utf-8 sequence of 1 bytes from index 0"),
+        (
+            RawRecord::new("in", Some(b"a"), Some(b"\xff"), 0),
+            "the value of ",
+            "invalid utf-8 sequence of 1 bytes from index 0",
+        ),
         (
             RawRecord::new("in", Some(b"a"), Some(b"1"), -1),
+            "",
             "the timestamp -1 is out of range; set one with `with_timestamps`",
         ),
     ];
-    for (record, cause) in cases {
+    for (record, part, cause) in cases {
         let mut driver = doubler(ErrorHandler::default());
         send(&mut driver, "in", "a=1@0");
         let error = driver.send_raw(record).unwrap_err().to_string();
-        assert_eq!(error, format!("cannot decode the record at topic in, partition 0, offset 1: {cause}"));
+        assert_eq!(error, format!("cannot decode {part}the record at topic in, partition 0, offset 1: {cause}"));
     }
 }
 

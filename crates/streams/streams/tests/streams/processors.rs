@@ -1,5 +1,8 @@
 //! The processor API, timestamps and routing.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use vltava_streams::codec::{I64, Str};
 use vltava_streams::testing::{RawRecord, TestDriver, TestOptions};
 use vltava_streams::{BoxError, ErrorHandler, Processor, ProcessorContext, Schedule, Timer, Topology, WindowStore};
@@ -92,4 +95,64 @@ fn records_choose_their_timestamp_topic_and_partition() {
     let mut driver = TestDriver::with_options(&topology, TestOptions::default().partitions(3)).unwrap();
     send(&mut driver, "in", "a=70@-1");
     assert_eq!((read(&mut driver, "for-a").as_str(), driver.records("placed")[0].partition), ("a=70@70", 2));
+}
+
+#[test]
+fn batches_are_written_when_full_and_before_a_commit_and_are_never_skipped() {
+    let (topology, written) = (Topology::new("app"), Arc::new(Mutex::new(Vec::new())));
+    let sink = written.clone();
+    let words = topology.stream::<String, String>("in", Str, Str);
+    let words = words.flat_map(|key, line, words| line.split(',').for_each(|word| words.emit_ref(key, word)));
+    words.for_each_batch(2, move |records: &[(String, String)]| {
+        let batch: String = records.iter().map(|(_, word)| word.as_str()).collect();
+        if batch.contains('!') {
+            return Err("the database is down".into());
+        }
+        sink.lock().push(batch);
+        Ok(())
+    });
+    let skipping = TestOptions::default().error_handler(ErrorHandler::skip());
+    let mut driver = TestDriver::with_options(&topology, skipping).unwrap();
+    send(&mut driver, "in", "k=a,b,c@0");
+    assert_eq!(*written.lock(), ["ab", "c"]);
+    let error = driver.send_raw(RawRecord::new("in", Some(b"k"), Some(b"d,!"), 0)).unwrap_err();
+    assert!(error.to_string().contains("the database is down"), "{error}");
+}
+
+#[test]
+fn processor_is_closed_once_with_its_task() {
+    struct Closing(Arc<Mutex<usize>>);
+    impl Processor<String, String> for Closing {
+        type Key = String;
+        type Value = String;
+
+        fn process(&mut self, _: &mut Context<'_>, _: &String, _: &String) -> Result<(), BoxError> {
+            Err("failed".into())
+        }
+
+        fn close(&mut self) -> Result<(), BoxError> {
+            *self.0.lock() += 1;
+            Ok(())
+        }
+    }
+    let (topology, closed) = (Topology::new("app"), Arc::new(Mutex::new(0)));
+    let counter = closed.clone();
+    let _ = topology.stream("in", Str, Str).process(&[], move || Closing(counter.clone()));
+    let mut driver = TestDriver::new(&topology).unwrap();
+    driver.restart().unwrap();
+    assert_eq!(*closed.lock(), 1);
+    driver.send_raw(RawRecord::new("in", Some(b"k"), Some(b"v"), 0)).unwrap_err();
+    drop(driver);
+    assert_eq!(*closed.lock(), 2);
+}
+
+#[test]
+fn checked_timestamps_must_look_like_milliseconds() {
+    let topology = Topology::new("app");
+    topology.check_timestamps();
+    topology.stream::<String, String>("in", Str, Str).to("out", Str, Str);
+    let skipping = TestOptions::default().error_handler(ErrorHandler::skip());
+    let mut driver = TestDriver::with_options(&topology, skipping).unwrap();
+    send(&mut driver, "in", "a=s@1767225600 a=us@1767225600000000 a=ms@1767225600000");
+    assert_eq!(read(&mut driver, "out"), "a=ms@1767225600000");
 }

@@ -6,6 +6,7 @@ mod failures;
 mod groups;
 mod processing;
 mod schemas;
+mod state;
 mod topics;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,126 @@
+//! Compares the stores of the topology with the definitions that the group's commits have saved.
+
+use std::collections::BTreeSet;
+
+use super::StreamsError;
+use super::error::Fault;
+use super::instance::Instance;
+use super::lost_state::{Commits, reset_command};
+use crate::topology::Definition;
+
+/// The metadata of a commit has 3072 bytes before Base64. This leaves room for the other entries.
+const MAX_DEFINITION_BYTES: usize = 2800;
+/// A store's mark, its position and its stream time.
+const STORE_OVERHEAD_BYTES: usize = 110;
+
+/// Runs before the instance joins its group. Only all commits together show that a store was renamed.
+pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
+    warn_of_size(instance);
+    let saved = last_definitions(instance, commits);
+    let current: Vec<_> = instance.plan.subtopologies.iter().flat_map(|it| &it.definitions).collect();
+    let old_names: BTreeSet<&str> = saved.iter().map(|it| it.store.as_str()).collect();
+    let new_names: BTreeSet<&str> = current.iter().map(|it| it.store.as_str()).collect();
+    let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
+    let added = Vec::from_iter(new_names.difference(&old_names).copied()).join(", ");
+    let mut problems = changes(&saved, &current);
+    match (removed.is_empty(), added.is_empty()) {
+        (false, false) => problems.push(format!("store {removed} is gone, and store {added} would start empty")),
+        (false, true) => tracing::warn!("store {removed} is no longer used; delete its changelog if it is not needed"),
+        (true, false) if !saved.is_empty() => tracing::warn!("store {added} is new, and lacks the earlier input"),
+        (true, _) => {}
+    }
+    if instance.config.accepts_changed_stores {
+        problems.iter().for_each(|problem| tracing::warn!("{problem}; continuing as `state.changed.action` allows"));
+    }
+    for warning in doubts(&saved, &current) {
+        tracing::warn!("{warning}. Its rows stay as they are; `{}` computes them again", reset_command(instance));
+    }
+    decide(instance, &problems)
+}
+
+/// Runs before a task opens, because an instance with another topology may have committed since the start.
+pub(super) fn check_task<'a>(
+    instance: &Instance,
+    subtopology: usize,
+    metadata: impl Iterator<Item = &'a String>,
+) -> Result<(), Fault> {
+    let saved = metadata.flat_map(|it| Definition::read(it)).collect();
+    let current: Vec<_> = instance.plan.subtopologies[subtopology].definitions.iter().collect();
+    decide(instance, &changes(&saved, &current))
+}
+
+/// Follows the commits from the source topics through the repartition topics that they have marked. The group also
+/// keeps the offsets of topics that are no longer used.
+fn last_definitions(instance: &Instance, commits: &Commits) -> BTreeSet<Definition> {
+    let sources = instance.subtopologies.iter().flat_map(|it| &it.source_topics);
+    let mut pending: Vec<&str> = sources.map(String::as_str).collect();
+    let mut unseen: BTreeSet<&str> = commits.keys().map(|it| &*it.topic).collect();
+    let mut found = BTreeSet::new();
+    while let Some(topic) = pending.pop() {
+        unseen.remove(topic);
+        for (_, commit) in commits.iter().filter(|(input, _)| &*input.topic == topic) {
+            found.extend(Definition::read(&commit.metadata));
+            pending.extend(unseen.extract_if(.., |name| instance.any_saved_mark(&commit.metadata, name).is_some()));
+        }
+    }
+    found
+}
+
+/// The store, the aspect, the saved value and the current value, for each aspect that differs.
+fn differences<'a>(
+    saved: &'a BTreeSet<Definition>,
+    current: &[&'a Definition],
+) -> BTreeSet<(&'a str, &'a str, Option<&'a String>, &'a String)> {
+    let mut found = BTreeSet::new();
+    for new in current {
+        for old in saved.iter().filter(|old| old.store == new.store) {
+            let changed = new.aspects.iter().filter(|(aspect, value)| old.aspects.get(*aspect) != Some(*value));
+            found.extend(changed.map(|(aspect, value)| (&*new.store, aspect.as_str(), old.aspects.get(aspect), value)));
+        }
+    }
+    found
+}
+
+fn changes(saved: &BTreeSet<Definition>, current: &[&Definition]) -> Vec<String> {
+    let certain = differences(saved, current).into_iter().filter(|(_, aspect, ..)| *aspect != Definition::FUNCTION);
+    certain
+        .filter_map(|(store, aspect, old, new)| {
+            Some(format!("store {store} was built with {aspect} `{}`, but now has `{new}`", old?))
+        })
+        .collect()
+}
+
+fn doubts(saved: &BTreeSet<Definition>, current: &[&Definition]) -> BTreeSet<String> {
+    let doubt = |(store, aspect, old, _): (&str, &str, Option<&String>, &String)| match old {
+        None => Some(format!("store {store} was built without {aspect}")),
+        Some(_) => (aspect == Definition::FUNCTION).then(|| format!("store {store} was built with another function")),
+    };
+    differences(saved, current).into_iter().filter_map(doubt).collect()
+}
+
+fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
+    if problems.is_empty() || instance.config.accepts_changed_stores {
+        return Ok(());
+    }
+    Err(Fault::Fatal(StreamsError::ChangedStore(format!(
+        "{}. To keep the state, undo the change. To compute it again from the input, use a new application id, or stop \
+         all instances and run `{}`. To continue with the stores as they are, run once with \
+         `state.changed.action=accept`; a store with a new name then starts empty. On Apache Kafka, a streams group \
+         keeps its first topology, so also set `group.protocol=classic` unless the application id is new",
+        problems.join("; "),
+        reset_command(instance)
+    ))))
+}
+
+fn warn_of_size(instance: &Instance) {
+    for (index, subtopology) in instance.plan.subtopologies.iter().enumerate() {
+        let bytes: usize = subtopology.definitions.iter().map(|it| it.entry().0.len() + STORE_OVERHEAD_BYTES).sum();
+        if bytes > MAX_DEFINITION_BYTES {
+            tracing::warn!(
+                subtopology = index,
+                "a commit cannot describe so many stores, so a change of the last ones may go unnoticed; move some \
+                 behind a `repartition`"
+            );
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Notices that the group's offsets come from another cluster, as after a restore or through a mirror, and checks that
+//! the repartition topics fit them. Each task checks its changelogs when it opens (`lost_state.rs`).
+//!
+//! The topics and the offsets are copied at different moments. Records that were committed after the copy of the
+//! offsets would be written again. They cannot be rolled back: compaction may have removed the values that they
+//! replaced, and a repartition topic does not show which commit wrote a record.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use tokio::time::Instant;
+use vltava_client::{
+    CommittedOffset, ConfigResource, DescribeConfigs, ErrorCode, IsolationLevel, OffsetReset, TopicPartition,
+};
+
+use super::LostState;
+use super::clients::{Admin, Consumer, SupervisorAdmin};
+use super::error::Fault;
+use super::hosted::POSITION_TICK;
+use super::instance::Instance;
+use super::lost_state::{Commits, stop};
+use super::tasks::reader_config;
+use super::topics;
+use crate::task::{Origin, TopicMark};
+use crate::topology::TopicKind;
+
+const LOSS_ID: &str = "vltava.loss.id";
+
+/// Sets the instance's origin, and returns all committed offsets of the group.
+pub(super) async fn check(
+    instance: &Instance,
+    admin: &Admin,
+    describer: &SupervisorAdmin,
+    cluster_id: String,
+) -> Result<Commits, Fault> {
+    if instance.plan.stores.iter().all(|it| it.is_global) && internal_topics(instance).next().is_none() {
+        instance.origin.get_or_init(|| Origin { cluster_id, ..Origin::default() });
+        return Ok(Commits::new());
+    }
+    let commits = group_offsets(instance, describer).await?;
+    let loss_id = loss_id(instance, describer).await;
+    let inputs: BTreeSet<&str> = instance.subtopologies.iter().flat_map(topics::inputs).map(String::as_str).collect();
+    let own = || commits.iter().filter(|(input, _)| inputs.contains(&*input.topic));
+    let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
+    let moves = origins.iter().map(|it| it.moves.saturating_add((it.cluster_id != cluster_id).into())).max();
+    // A commit in this cluster shows that an instance has passed these checks.
+    let has_moved = !origins.is_empty() && origins.iter().all(|it| it.cluster_id != cluster_id);
+    let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|it| it.loss_id == *id));
+    let origin = Origin { cluster_id, loss_id: loss_id.unwrap_or_default(), moves: moves.unwrap_or(0) };
+    instance.origin.get_or_init(|| origin);
+    let is_unverifiable = |(input, commit): (&TopicPartition, &CommittedOffset)| {
+        TopicMark::read(&commit.metadata).next().is_some()
+            && instance.any_saved_mark(&commit.metadata, &input.topic).is_none()
+    };
+    if origins.is_empty() && own().any(is_unverifiable) {
+        tracing::warn!(
+            "an earlier version committed the offsets in another cluster, so the state cannot be compared with them; \
+             after a restore or a failover, reset the application if its state must be exact"
+        );
+    }
+    if has_moved {
+        check_repartition_topics(instance, admin, describer, &commits, is_exact).await?;
+        if !is_exact {
+            tracing::warn!(
+                former_cluster = origins[0].cluster_id,
+                "the offsets were restored or mirrored from another cluster. Results after them are written again, and \
+                 without exactly-once processing the stores may count those records twice"
+            );
+        }
+    }
+    Ok(commits)
+}
+
+fn internal_topics(instance: &Instance) -> impl Iterator<Item = &str> {
+    instance.plan.topics.iter().filter(|it| it.kind != TopicKind::External).map(|it| &*it.name)
+}
+
+async fn group_offsets(instance: &Instance, admin: &SupervisorAdmin) -> Result<Commits, Fault> {
+    match admin.list_group_offsets(&instance.id, None).await {
+        Ok(listed) => Ok(listed.into_iter().filter_map(|(input, commit)| Some((input, commit.ok()??))).collect()),
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Commits::new()),
+        Err(error) => Err(Fault::rejected(&format!("cannot read the offsets of group {}: {error}", instance.id))),
+    }
+}
+
+/// Returns `None` if no internal topic can be described.
+async fn loss_id(instance: &Instance, admin: &SupervisorAdmin) -> Option<String> {
+    let resources: Vec<_> = internal_topics(instance).map(ConfigResource::topic).collect();
+    let described = admin.describe_configs(resources, DescribeConfigs::default()).await;
+    let values = described.into_values().flatten().map(|entries| entries.into_iter().find(|it| it.name == LOSS_ID));
+    values.map(|entry| entry.and_then(|it| it.value).unwrap_or_default()).max()
+}
+
+/// `is_exact` means that the switch has lost nothing, as after a `promote`.
+async fn check_repartition_topics(
+    instance: &Instance,
+    admin: &Admin,
+    describer: &SupervisorAdmin,
+    commits: &Commits,
+    is_exact: bool,
+) -> Result<(), Fault> {
+    let read = instance.subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
+    let names: BTreeSet<String> = read.map(|topic| topic.name.clone()).collect();
+    let found = topics::look_up(admin, names.clone(), |_| true).await?;
+    let was_written = |name: &str| commits.values().any(|it| instance.any_saved_mark(&it.metadata, name).is_some());
+    let missing = names.iter().filter(|name| !found.contains_key(*name) && was_written(name));
+    let mut problems: Vec<_> = missing.map(|name| format!("repartition topic {name} is missing")).collect();
+    let mut partitions = Vec::new();
+    for (name, topic) in &found {
+        partitions.extend((0..topic.partitions).map(|number| TopicPartition::new(name.as_str(), number)));
+    }
+    let mut rewound = Vec::new();
+    for (partition, range) in topics::ranges(admin, partitions).await? {
+        let offset = commits.get(&partition).map_or(range.start, |commit| commit.offset);
+        if offset > range.end {
+            problems.push(format!("repartition topic {partition} ends at {}, before the offset {offset}", range.end));
+            let commit = CommittedOffset { offset: range.end, ..commits[&partition].clone() };
+            rewound.push((partition, commit));
+        } else if !is_exact
+            && instance.config.is_exactly_once()
+            && committed_records(instance, &partition, offset.max(range.start)..range.end, 1).await?.0 > 0
+        {
+            problems.push(format!("repartition topic {partition} has records that may be newer than the offsets"));
+        }
+    }
+    let Some(problem) = problems.first() else { return Ok(()) };
+    if instance.config.lost_state == LostState::Stop {
+        // The records may be those of an instance that has started at the same time.
+        let is_here =
+            |it: &CommittedOffset| Origin::read(&it.metadata).is_some() && instance.moved_from(&it.metadata).is_none();
+        let latest = group_offsets(instance, describer).await?;
+        if latest.iter().any(|(input, it)| is_here(it) && commits.get(input) != Some(it)) {
+            return Ok(());
+        }
+        return Err(stop(instance, &format!("the offsets come from another cluster, and {problem}")));
+    }
+    tracing::warn!("{problem}; continuing as `state.lost.action` allows");
+    // Otherwise the tasks would skip the new records up to their former offsets.
+    if !rewound.is_empty() {
+        describer.alter_group_offsets(&instance.id, rewound).await?.into_values().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+/// Counts the committed records in a range, up to `limit` or a little more. Also returns the offset of the last one.
+pub(super) async fn committed_records(
+    instance: &Instance,
+    partition: &TopicPartition,
+    range: Range<i64>,
+    limit: i64,
+) -> Result<(i64, Option<i64>), Fault> {
+    if range.is_empty() {
+        return Ok((0, None));
+    }
+    let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
+    let mut consumer = Consumer::new(config.offset_reset(OffsetReset::Earliest))?;
+    // The last stable offset, so that a zombie's open transaction does not block the thread.
+    let stable = consumer.end_offsets(vec![partition.clone()]).await?;
+    let end = stable.get(partition).map_or(range.end, |stable| range.end.min(*stable));
+    consumer.assign([partition.clone()])?;
+    consumer.seek(partition, range.start)?;
+    let deadline = Instant::now() + instance.config.task_timeout;
+    let mut count = 0;
+    let mut last = None;
+    while count < limit && consumer.positions().get(partition).map_or(range.start, |it| it.offset) < end {
+        if Instant::now() >= deadline {
+            return Err(Fault::Retry(format!("cannot read {partition} within `task.timeout.ms`")));
+        }
+        for record in consumer.poll(POSITION_TICK).await?.iter().filter(|record| record.offset < end) {
+            count += 1;
+            last = Some(record.offset);
+        }
+    }
+    Ok((count, last))
+}
