@@ -1,27 +1,43 @@
 //! The codecs behind the package's serdes. [`PyCodec`] handles null for all of them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use pyo3::exceptions::PyValueError;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use vltava_streams::codec::{Codec, CodecError, F64, Fetch, Field, I64, SessionWindowed, TimeWindowed};
 use vltava_streams::{BoxError, Windowed};
 
+use crate::convert::helper;
 use crate::error::raise;
-use crate::json::{Writer, is_plain};
+use crate::json::{Numbers, Writer, is_plain};
 use crate::value::Value;
+
+/// Starts a stored value with types that JSON lacks, in the format of `_typed.py`. No JSON text starts like this.
+const TYPED_PREFIX: &[u8] = b"\x01py";
+
+/// What JSON does with a type that it would read back as another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OtherTypes {
+    Convert,
+    Reject,
+    /// Values get a type tag. Keys are rejected.
+    Tag,
+}
 
 #[derive(Clone)]
 enum Kind {
     Text,
     Bytes,
-    Long,
+    /// The flag is set after a warning that the input looks like text.
+    Long(Arc<AtomicBool>),
     Double,
-    Json {
-        keeps_types: bool,
-    },
+    Json(OtherTypes, Numbers),
+    /// JSON for an output topic, which warns once that it puts quotes around text.
+    Quoting(Arc<AtomicBool>),
     Window(Arc<dyn Codec<Windowed<Value>>>),
     /// Writes the first [part](Value::part).
     First(Arc<PyCodec>),
@@ -41,8 +57,10 @@ impl PyCodec {
     #[inline]
     pub fn as_stored(&self, field: &Field, value: Value) -> Result<Value, BoxError> {
         match (&self.0, &value) {
-            (Kind::Text, Value::Text(_)) | (Kind::Long, Value::Int(_)) | (Kind::Double, Value::Float(_)) => Ok(value),
-            (Kind::Json { .. }, _) if is_plain(&value, 0) => Ok(value),
+            (Kind::Text, Value::Text(_)) | (Kind::Long(_), Value::Int(_)) | (Kind::Double, Value::Float(_)) => {
+                Ok(value)
+            }
+            (Kind::Json(..), _) if is_plain(&value, 0) => Ok(value),
             _ => {
                 let mut bytes = Vec::new();
                 self.encode(field, &value, &mut bytes)?;
@@ -59,17 +77,21 @@ impl PyCodec {
         Ok(PyCodec(match name {
             "str" => Kind::Text,
             "bytes" => Kind::Bytes,
-            "int" => Kind::Long,
+            "int" => Kind::Long(Arc::default()),
             "float" => Kind::Double,
-            "json" => Kind::Json { keeps_types: false },
-            "stored-json" => Kind::Json { keeps_types: true },
+            "json" => Kind::Json(OtherTypes::Convert, Numbers::Printed),
+            "stored-json" => Kind::Json(OtherTypes::Tag, Numbers::Printed),
+            "exact-json" => Kind::Json(OtherTypes::Convert, Numbers::Exact),
+            "stored-exact-json" => Kind::Json(OtherTypes::Tag, Numbers::Exact),
+            "strict-json" => Kind::Json(OtherTypes::Reject, Numbers::Exact),
+            "quoting-json" => Kind::Quoting(Arc::default()),
             _ => return Err(PyValueError::new_err(format!("unknown codec {name}"))),
         }))
     }
 
     #[staticmethod]
-    fn python(load: Py<PyAny>, dump: Py<PyAny>) -> PyCodec {
-        PyCodec::new(Functions { load, dump })
+    fn python(load: Py<PyAny>, dump: Py<PyAny>, name: String) -> PyCodec {
+        PyCodec::new(Functions { load, dump, name })
     }
 
     /// Without a size, the windows are sessions.
@@ -102,28 +124,100 @@ fn field(topic: &str, is_key: bool) -> Field {
     if is_key { Field::key(topic) } else { Field::value(topic) }
 }
 
+fn part(field: &Field) -> &'static str {
+    if field.is_key { "key" } else { "value" }
+}
+
 #[cold]
 fn mismatch(field: &Field, value: &Value, expected: &str) -> CodecError {
-    let part = if field.is_key { "key" } else { "value" };
+    let part = part(field);
     let remedy = format!("convert it, or pass another serde, such as {part}=Json()");
     CodecError::Invalid(value.wrong_type(&format!("{expected} as the {part} of {}", field.topic), &remedy))
+}
+
+/// Adds the serde that would read the bytes to an error.
+#[cold]
+fn undecodable(field: &Field, bytes: &[u8], expected: &str, error: &dyn std::fmt::Display) -> CodecError {
+    let serde = match (bytes, str::from_utf8(bytes)) {
+        ([0, 0, _, _, _, ..], _) if bytes.len() != size_of::<i64>() => "Avro(...), Protobuf(...) or JsonSchema(...)",
+        (_, Ok(text)) if text.parse::<i64>().is_ok() && expected != "JSON" => "Json(), which reads digits",
+        (_, Ok(text)) if !text.contains('\0') => "str",
+        _ if bytes.len() == size_of::<i64>() => "int, float or bytes",
+        _ => "bytes",
+    };
+    CodecError::invalid(format!(
+        "not {expected}: {error}; if the topic has another format, pass {}={serde}",
+        part(field)
+    ))
+}
+
+fn write_json(
+    types: OtherTypes,
+    numbers: Numbers,
+    field: &Field,
+    value: &Value,
+    out: &mut Vec<u8>,
+) -> Result<(), BoxError> {
+    let keeps_types = types != OtherTypes::Convert;
+    let writer = Writer { keeps_types, sorts_fields: field.is_key, reads_floats: numbers == Numbers::Printed };
+    let start = out.len();
+    let written = writer.write(value, out, 0);
+    if written.is_ok() || types != OtherTypes::Tag || field.is_key {
+        return written;
+    }
+    out.truncate(start);
+    out.extend_from_slice(TYPED_PREFIX);
+    Ok(Python::attach(|py| -> PyResult<()> {
+        let bytes = helper(intern!(py, "dump_typed"))?.call1((value.to_python(py)?,))?;
+        out.extend_from_slice(bytes.cast::<PyBytes>()?.as_bytes());
+        Ok(())
+    })?)
+}
+
+#[cold]
+fn read_typed(bytes: &[u8]) -> Result<Value, CodecError> {
+    Python::attach(|py| Value::from_python(&helper(intern!(py, "load_typed"))?.call1((bytes,))?))
+        .map_err(CodecError::invalid)
+}
+
+impl PyCodec {
+    /// Writes a scalar of numpy as Python's, and rejects any other value of the wrong type.
+    #[cold]
+    fn encode_other(&self, field: &Field, value: &Value, expected: &str, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        let convert =
+            |py: Python<'_>| Value::from_python(&helper(intern!(py, "from_numpy"))?.call1((value.to_python(py)?,))?);
+        match matches!(value, Value::Object(_)).then(|| Python::attach(convert)) {
+            Some(Ok(scalar)) if is_plain(&scalar, 0) => self.encode(field, &scalar, out),
+            _ => Err(mismatch(field, value, expected)),
+        }
+    }
 }
 
 impl Codec<Value> for PyCodec {
     fn encode(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match (&self.0, value) {
             (Kind::Text, Value::Text(text)) => out.extend_from_slice(text.as_bytes()),
-            (Kind::Text, _) => return Err(mismatch(field, value, "str")),
+            (Kind::Text, _) => self.encode_other(field, value, "str", out)?,
             (Kind::Bytes, Value::Bytes(bytes)) => out.extend_from_slice(bytes),
             (Kind::Bytes, _) => return Err(mismatch(field, value, "bytes")),
-            (Kind::Long, Value::Int(int)) => I64.encode(field, int, out)?,
-            (Kind::Long, _) => return Err(mismatch(field, value, "an int of 64 bits")),
-            (Kind::Double, _) => {
-                F64.encode(field, &value.as_float().ok_or_else(|| mismatch(field, value, "float"))?, out)?;
+            (Kind::Long(_), Value::Int(int)) => I64.encode(field, int, out)?,
+            (Kind::Long(_), _) => self.encode_other(field, value, "an int of 64 bits", out)?,
+            (Kind::Double, _) => match value.as_float() {
+                Some(float) => F64.encode(field, &float, out)?,
+                None => self.encode_other(field, value, "float", out)?,
+            },
+            (Kind::Json(types, numbers), _) => {
+                write_json(*types, *numbers, field, value, out).map_err(CodecError::Invalid)?;
             }
-            (Kind::Json { keeps_types }, _) => {
-                let writer = Writer { keeps_types: *keeps_types, sorts_fields: field.is_key };
-                writer.write(value, out, 0).map_err(CodecError::Invalid)?;
+            (Kind::Quoting(has_warned), _) => {
+                if value.as_text().is_some() && !has_warned.load(Relaxed) && !has_warned.swap(true, Relaxed) {
+                    tracing::warn!(
+                        "text is written to {} as JSON, in quotes; pass value=str to to(), or keep_text=True to App, \
+                         to write it plain, or value=Json() to keep the quotes",
+                        field.topic
+                    );
+                }
+                Writer::default().write(value, out, 0).map_err(CodecError::Invalid)?;
             }
             (Kind::Window(codec), Value::Window(window)) => codec.encode(field, window, out)?,
             (Kind::Window(_), _) => return Err(mismatch(field, value, "Windowed")),
@@ -140,11 +234,32 @@ impl Codec<Value> for PyCodec {
 
     fn decode_into(&self, field: &Field, bytes: &[u8], target: &mut Value) -> Result<(), CodecError> {
         match &self.0 {
-            Kind::Text => target.set_text(str::from_utf8(bytes).map_err(CodecError::invalid)?),
+            Kind::Text => {
+                target.set_text(str::from_utf8(bytes).map_err(|error| undecodable(field, bytes, "text", &error))?);
+            }
             Kind::Bytes => *target = Value::Bytes(Arc::new(bytes.to_vec())),
-            Kind::Long => *target = Value::Int(I64.decode(field, bytes)?),
-            Kind::Double => *target = Value::Float(F64.decode(field, bytes)?),
-            Kind::Json { .. } => target.read_json(bytes).map_err(CodecError::Invalid)?,
+            Kind::Long(has_warned) => {
+                let int = I64.decode(field, bytes).map_err(|error| undecodable(field, bytes, "Java's Long", &error))?;
+                if bytes.iter().all(u8::is_ascii_digit) && !has_warned.swap(true, Relaxed) {
+                    let (topic, part) = (&field.topic, part(field));
+                    tracing::warn!(
+                        "a {part} of {topic} has eight digits, but {part}=int reads Java's Long; pass {part}=Json()"
+                    );
+                }
+                *target = Value::Int(int);
+            }
+            Kind::Double => {
+                let float =
+                    F64.decode(field, bytes).map_err(|error| undecodable(field, bytes, "Java's Double", &error));
+                *target = Value::Float(float?);
+            }
+            Kind::Json(OtherTypes::Tag, _) if bytes.starts_with(TYPED_PREFIX) => {
+                *target = read_typed(&bytes[TYPED_PREFIX.len()..])?;
+            }
+            Kind::Json(_, numbers) => {
+                target.read_json_as(bytes, *numbers).map_err(|error| undecodable(field, bytes, "JSON", &error))?;
+            }
+            Kind::Quoting(_) => target.read_json_as(bytes, Numbers::Printed).map_err(CodecError::Invalid)?,
             Kind::Window(codec) => *target = Value::Window(Arc::new(codec.decode(field, bytes)?)),
             Kind::First(codec) => codec.decode_into(field, bytes, target)?,
             Kind::Other(codec) => codec.decode_into(field, bytes, target)?,
@@ -162,6 +277,20 @@ impl Codec<Value> for PyCodec {
 
     fn reads_back(&self) -> bool {
         if let Kind::Other(codec) = &self.0 { codec.reads_back() } else { true }
+    }
+
+    /// The names are those of the Rust library, which can take over the stores.
+    fn format_name(&self) -> String {
+        match &self.0 {
+            Kind::Text => "Str".to_owned(),
+            Kind::Bytes => "Raw".to_owned(),
+            Kind::Long(_) => "I64".to_owned(),
+            Kind::Double => "F64".to_owned(),
+            Kind::Json(..) | Kind::Quoting(_) => "Json".to_owned(),
+            Kind::Window(codec) => codec.format_name(),
+            Kind::First(codec) => codec.format_name(),
+            Kind::Other(codec) => codec.format_name(),
+        }
     }
 
     fn partition_key<'a>(&self, encoded: &'a [u8]) -> &'a [u8] {
@@ -182,9 +311,14 @@ impl Codec<Value> for PyCodec {
 struct Functions {
     load: Py<PyAny>,
     dump: Py<PyAny>,
+    name: String,
 }
 
 impl Codec<Value> for Functions {
+    fn format_name(&self) -> String {
+        self.name.clone()
+    }
+
     fn encode(&self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Result<(), CodecError> {
         let encode = |py: Python<'_>| -> PyResult<()> {
             let bytes = self.dump.bind(py).call1((&*field.topic, field.is_key, value.to_python(py)?))?;

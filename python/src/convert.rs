@@ -55,6 +55,7 @@ impl Value {
             Value::Bool(flag) => flag.into_bound_py_any(py),
             Value::Int(int) => int.into_bound_py_any(py),
             Value::Float(float) => float.into_bound_py_any(py),
+            Value::LongFloat(long) => long.0.into_bound_py_any(py),
             Value::Text(text) => Ok(PyString::new(py, text).into_any()),
             Value::Bytes(bytes) => Ok(PyBytes::new(py, bytes).into_any()),
             Value::List(items) => Ok(PyList::new(py, all(items)?)?.into_any()),
@@ -124,7 +125,8 @@ impl Value {
 
     #[cold]
     pub fn wrong_type(&self, expected: &str, remedy: &str) -> BoxError {
-        match Python::attach(|py| self.to_python(py)?.get_type().name().map(|name| name.to_string())) {
+        match Python::attach(|py| helper(intern!(py, "type_name"))?.call1((self.to_python(py)?,))?.extract::<String>())
+        {
             Ok(found) => PyTypeError::new_err(format!("expected {expected}, not {found}; {remedy}")).into(),
             Err(error) => error.into(),
         }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use vltava_streams::codec::CodecError;
-use vltava_streams::{ErrorAction, ErrorHandler, Failure, QueryError, StreamsError, TaskError, TopologyError};
+use vltava_streams::{
+    ErrorAction, ErrorHandler, Failure, QueryError, RecordPart, StreamsError, TaskError, TopologyError,
+};
 
 /// An error that an operator can pass on as a value.
 pub type SharedError = Arc<dyn Error + Send + Sync>;
@@ -46,11 +48,15 @@ fn exception<'py>(py: Python<'py>, error: &(dyn Error + 'static)) -> PyResult<Bo
         (Some(_), ..) => "topology",
         (_, Some(QueryError::NotAvailable(_)), _) => "store",
         (.., Some(CodecError::Unavailable(_))) => "serde",
+        _ if matches!(error.downcast_ref(), Some(StreamsError::Locked(_))) => "locked",
         _ => "other",
     };
     let original = find::<PyErr>(error).map(|original| original.clone_ref(py).into_value(py));
     let position = find::<Failure>(error).map(|it| (it.topic.as_deref(), it.partition, it.offset));
-    py.import("vltava_streams._errors")?.call_method1("from_native", (kind, error.to_string(), original, position))
+    let part =
+        find::<Failure>(error).and_then(|it| it.part).map(|it| if it == RecordPart::Key { "key" } else { "value" });
+    let arguments = (kind, error.to_string(), original, position, part);
+    py.import("vltava_streams._errors")?.call_method1("from_native", arguments)
 }
 
 pub fn raise_ref(error: &(dyn Error + 'static)) -> PyErr {

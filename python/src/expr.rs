@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
@@ -34,6 +35,15 @@ pub enum Expr {
         wait: Py<PyAny>,
         /// Whether the result becomes a key or a value as it is.
         keeps_result: bool,
+    },
+    /// A function's result as a new value, in which `delete` stands for null.
+    NewValue {
+        result: PyExpr,
+        input: PyExpr,
+        delete: Py<PyAny>,
+        /// Is called for the result `None` of an input that is not null, until it returns without an exception.
+        report: Py<PyAny>,
+        is_reported: AtomicBool,
     },
 }
 
@@ -98,6 +108,18 @@ impl PyExpr {
             Expr::Call { function, arguments, wait, keeps_result } => {
                 let result = with_values(arguments, inputs, |values| call(function, values, Some(wait)))?;
                 if *keeps_result { result.unshared()? } else { result }
+            }
+            Expr::NewValue { result, input, delete, report, is_reported } => {
+                let value = result.eval(inputs)?;
+                match &*value {
+                    Value::Null if !is_reported.load(Relaxed) && !input.eval(inputs)?.is_null() => {
+                        Python::attach(|py| report.call0(py))?;
+                        is_reported.store(true, Relaxed);
+                        Value::Null
+                    }
+                    Value::Object(object) if object.as_ptr() == delete.as_ptr() => Value::Null,
+                    _ => return Ok(value),
+                }
             }
         }))
     }
@@ -202,6 +224,10 @@ impl PyExpr {
     #[staticmethod]
     fn call(function: Py<PyAny>, arguments: Vec<PyExpr>, wait: Py<PyAny>, keeps_result: bool) -> PyExpr {
         PyExpr(Expr::Call { function, arguments, wait, keeps_result }.into())
+    }
+
+    fn new_value(&self, input: PyExpr, delete: Py<PyAny>, report: Py<PyAny>) -> PyExpr {
+        PyExpr(Expr::NewValue { result: self.clone(), input, delete, report, is_reported: false.into() }.into())
     }
 
     fn evaluate(&self, key: Value, value: Value) -> PyResult<Value> {

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use pyo3::prelude::*;
+use vltava_streams::codec::is_printed_float;
 
 use crate::value::{Value, field};
 
@@ -81,5 +82,5 @@ pub fn has_long_number(json: &[u8]) -> bool {
 /// Whether a field of type `float` may take this JSON number.
 #[pyfunction]
 pub fn fits_float(number: &str) -> bool {
-    number.parse().is_ok_and(|float: f64| data::decimal::keeps_digits(number, float))
+    number.parse().is_ok_and(|float: f64| data::decimal::keeps_digits(number, float) || is_printed_float(number, float))
 }

@@ -254,11 +254,17 @@ pub fn transform(
 }
 
 /// The factory of `_processor.Runner` until `init`, and then the task's runner.
-pub struct PythonProcessor(Arc<Py<PyAny>>);
+pub struct PythonProcessor(Arc<Py<PyAny>>, Stage);
+
+#[derive(PartialEq)]
+enum Stage {
+    Factory,
+    Runner,
+}
 
 impl PythonProcessor {
     pub fn new(create: Arc<Py<PyAny>>) -> PythonProcessor {
-        PythonProcessor(create)
+        PythonProcessor(create, Stage::Factory)
     }
 }
 
@@ -282,6 +288,7 @@ impl Processor<Value, Value> for PythonProcessor {
 
     fn init(&mut self, cx: &mut ProcessorContext<'_, Value, Value>) -> Result<(), BoxError> {
         self.0 = Arc::new(Python::attach(|py| self.0.call0(py))?);
+        self.1 = Stage::Runner;
         run(cx, |py, context| self.0.bind(py).call_method1("init", (context,)))
     }
 
@@ -299,5 +306,16 @@ impl Processor<Value, Value> for PythonProcessor {
 
     fn punctuate(&mut self, cx: &mut ProcessorContext<'_, Value, Value>, timer: Timer) -> Result<(), BoxError> {
         run(cx, |py, context| self.0.bind(py).call_method1("punctuate", (context, PyTimer(timer))))
+    }
+
+    fn before_commit(&mut self, cx: &mut ProcessorContext<'_, Value, Value>) -> Result<(), BoxError> {
+        run(cx, |py, context| self.0.bind(py).call_method1(intern!(py, "before_commit"), (context,)))
+    }
+
+    fn close(&mut self) -> Result<(), BoxError> {
+        if self.1 == Stage::Runner {
+            Python::attach(|py| self.0.call_method0(py, "close"))?;
+        }
+        Ok(())
     }
 }

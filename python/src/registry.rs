@@ -52,6 +52,10 @@ impl Codec<Value> for SchemaCodec {
         self.model.decode(field, &json)
     }
 
+    fn format_name(&self) -> String {
+        Codec::<()>::format_name(&self.registered)
+    }
+
     fn prepare(&self, field: &Field) -> Option<Fetch> {
         Codec::<()>::prepare(&self.registered, field)
     }

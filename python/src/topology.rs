@@ -28,6 +28,7 @@ pub struct StoreOptions {
     in_memory: bool,
     changelog: bool,
     changelog_config: BTreeMap<String, String>,
+    built_for: BTreeMap<String, String>,
 }
 
 impl From<StoreOptions> for Materialized {
@@ -39,6 +40,7 @@ impl From<StoreOptions> for Materialized {
         store = if options.emit_every_update { store.emit_every_update() } else { store };
         store = if options.in_memory { store.in_memory() } else { store };
         store = if options.changelog { store } else { store.without_changelog() };
+        store = options.built_for.into_iter().fold(store, |store, (aspect, value)| store.built_for(aspect, value));
         options.changelog_config.into_iter().fold(store, |store, (key, value)| store.changelog_config(key, value))
     }
 }
@@ -58,6 +60,10 @@ impl PyTopology {
 
     fn check_partitions(&self) {
         self.0.check_partitions();
+    }
+
+    fn check_timestamps(&self) {
+        self.0.check_timestamps();
     }
 
     fn stream(&self, topics: Vec<String>, key: PyCodec, value: PyCodec) -> PyStream {

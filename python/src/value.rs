@@ -21,6 +21,8 @@ pub enum Value {
     Bool(bool),
     Int(i64),
     Float(f64),
+    /// A float that JSON input had with more digits than it needs. It keeps that text until a function takes it.
+    LongFloat(Arc<(f64, String)>),
     Text(Arc<String>),
     Bytes(Arc<Vec<u8>>),
     List(Arc<Vec<Value>>),
@@ -73,6 +75,7 @@ impl Value {
     pub fn as_float(&self) -> Option<f64> {
         match self {
             Value::Float(float) => Some(*float),
+            Value::LongFloat(long) => Some(long.0),
             Value::Int(int) if int.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS => Some(*int as f64),
             _ => None,
         }

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -66,6 +67,7 @@ def test_async_with_uses_the_callers_loop_until_the_last_commit(new_app, kafka_b
         async with app:
             await app.running()
             await called.wait()
+            assert await kafka_broker.consume_async("out", 1)
 
     asyncio.run(main())
     assert [record.value for record in kafka_broker.consume("out", 3)] == [b"true"] * 3
@@ -133,6 +135,108 @@ def test_start_reports_a_missing_topic(new_app):
     app.stream("missing").to("out")
     with pytest.raises(vs.StreamsError, match="missing do not exist"):
         app.start()
+
+
+def windowed(size):
+    return lambda groups: groups.windowed_by(vs.tumbling(size, grace=0)).count("rows")
+
+
+@pytest.mark.parametrize("old, changes", [
+    (windowed(60), {windowed(300): "`tumbling 60000 ms`, but now has `tumbling 300000 ms`"}),
+    (lambda it: it.agg("rows", n=vs.agg.sum()), {
+        lambda it: it.agg("rows", n=vs.agg.max()): r"field n `sum\(col\)`, but now has `max",
+        lambda it: it.agg("rows", n=vs.agg.sum(vs.col() * 2)): "field n",
+        lambda it: it.agg("rows", n=vs.agg.sum(), value=vs.Pickle()): "value codec `Json`, but now has `Pickle`",
+        lambda it: it.reduce("rows", max): "operator `agg`",
+        lambda it: it.agg("renamed", n=vs.agg.sum()): "store rows is gone, and store renamed would start empty",
+    }),
+], ids=["windows", "aggregation"])
+def test_changed_store_fails_the_start_on_a_new_machine(new_app, tmp_path, old, changes):
+    def build(aggregate, **config):
+        app = new_app(config=config)
+        aggregate(app.stream("in").group_by_key())
+        return app
+
+    with build(old) as app:
+        wait_until(lambda: app.metrics().processed == 3)
+    for new, message in changes.items():
+        with pytest.raises(vs.StreamsError, match=f"{message}.*state.changed.action=accept"):
+            build(new, **{"state.dir": tmp_path / "new"}).start()
+    for config in [{"state.changed.action": "accept"}, {}]:
+        with build(new, **config) as app:
+            app.wait_until_running()
+
+
+def test_new_field_and_edited_function_only_cause_warnings(new_app, caplog):
+    for parts, add in [({}, lambda total, it: total + it), ({"n": vs.agg.count()}, lambda total, it: total - it)]:
+        app = new_app()
+        groups = app.stream("in").group_by_key()
+        groups.agg("rows", total=vs.agg.sum(), **parts)
+        groups.aggregate("sums", 0, add)
+        assert "was built" not in caplog.text
+        with app:
+            app.wait_until_running()
+    assert "store rows was built without field n" in caplog.text
+    assert "store sums was built with another function" in caplog.text
+
+
+def test_stop_in_a_function_leaves_the_later_records_for_the_next_start(new_app):
+    app, seen = new_app(), []
+    app.stream("in").for_each(lambda value: seen.append(value) or app.stop())
+    for expected in ([1], [1, 2], [1, 2, 3]):
+        app.run()
+        assert seen == expected
+
+
+def test_failed_batch_is_not_committed_and_processors_are_closed(new_app):
+    written, errors, closed = [], [OSError("the database is down")], []
+
+    async def write(records):
+        if errors:
+            raise errors.pop()
+        written.extend(record.value for record in records)
+
+    class Closing(vs.Processor):
+        def process(self, record, context):
+            context.forward(record.key, record.value)
+
+        def close(self):
+            closed.append(self)
+
+    app = new_app(on_error="skip")
+    app.stream("in").process(Closing).for_each_batch(write, size=2)
+    with pytest.raises(OSError, match="is down"):
+        app.run()
+    with app:
+        wait_until(lambda: app.metrics().processed == 3)
+    assert (written, len(closed)) == ([1, 2, 3], 2)
+
+
+def test_cell_that_runs_again_can_replace_its_application(new_app):
+    first, second = new_app(), new_app()
+    for app in (first, second):
+        stream = app.stream("in")
+    first.start()
+    with pytest.raises(vs.StreamsError, match=r"start\(replace=True\)"):
+        second.start()
+    assert vs.running_apps() == [first]
+    second.start(replace=True)
+    assert (first.state, vs.running_apps()) == ("stopped", [second])
+    second.close()
+    assert repr(second).endswith(": stopped>") and "str keys and json values" in repr(stream)
+    assert second.to_mermaid() in second._repr_markdown_()
+
+
+def test_start_can_follow_one_that_timed_out(new_app, kafka_broker):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        app = new_app(config={"bootstrap.servers": f"127.0.0.1:{silent.getsockname()[1]}"})
+        app.stream("in").group_by_key().count("rows")
+        for _ in range(2):
+            with pytest.raises(TimeoutError):
+                app.run(0.1)
+    app.config["bootstrap.servers"] = kafka_broker.bootstrap_servers
+    with app:
+        app.wait_until_running()
 
 
 @pytest.fixture

@@ -81,7 +81,7 @@ def test_exception_keeps_its_type_traceback_and_position(place, function):
     assert traceback.extract_tb(raised.tb)[-1].name == "fail"
     topic, partition, offset = vs.position(raised.value)
     assert (topic == "in" or place in ("foreign joiner", "table adder")) and (partition, offset) == (0, 0)
-    assert raised.value.__notes__ == [f"raised at topic {topic}, partition 0, offset 0"]
+    assert raised.value.__notes__[-1] == f"raised at topic {topic}, partition 0, offset 0"
     if place in SKIPPABLE:
         assert send(lambda error: "skip" if isinstance(error, OwnError) else "fail").counts().failed == 1
 
@@ -115,10 +115,8 @@ def cycle():
     return items
 
 
-@pytest.mark.parametrize(
-    "value", [None, math.nan, (1,), {1}, {1: 2}, b"", Counter(), Decimal("1.5"), "\ud800", cycle()], ids=ascii
-)
-def test_store_rejects_what_json_would_change(value):
+@pytest.mark.parametrize("value", [None, math.nan, (math.inf,), Counter(), {object()}, "\ud800", cycle()])
+def test_store_rejects_what_it_would_change(value):
     app = App("app")
     app.stream("in").group_by_key().aggregate("rows", 0, lambda *_: value)
     with pytest.raises((TypeError, ValueError)):

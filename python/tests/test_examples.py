@@ -53,6 +53,8 @@ def test_example_writes_its_results(name, kafka_broker, tmp_path):
 
 
 def test_code_of_the_manual_passes(tmp_path):
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/python.md").read_text(), re.DOTALL)
+    names = ["tutorials/streams-in-python.md", "reference/python.md"]
+    pages = "".join((ROOT / "docs" / name).read_text() for name in names)
+    blocks = re.findall(r"```python\n(.*?)```", pages, re.DOTALL)
     (tmp_path / "test_manual.py").write_text("\n".join(blocks))
     subprocess.run([sys.executable, "-m", "pytest", "-q", "--basetemp=tmp"], cwd=tmp_path, check=True)

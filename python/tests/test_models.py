@@ -118,6 +118,41 @@ def test_input_is_not_rounded_or_dropped_silently(model):
         serde_for(cls | None).decode(b"null")
 
 
+@each_kind
+@pytest.mark.parametrize("fraction", ["123456189", "1234561"], ids=["Go", ".NET"])
+def test_partial_drops_nanoseconds_and_nothing_else(model, fraction):
+    at, cls = f'"2026-01-01T00:00:00.{fraction}Z"', model(datetime)
+    for serde in [serde_for(Partial(cls)), serde_for(Partial(cls, members=False))]:
+        assert serde.decode(f'{{"it": {at}}}'.encode()).it == datetime(2026, 1, 1, 0, 0, 0, 123456, timezone.utc)
+    with pytest.raises(ValueError, match="new would be dropped"):
+        serde.decode(f'{{"it": {at}, "new": 1}}'.encode())
+    with pytest.raises(ValueError, match=r"Partial\(model, members=False\)"):
+        serde_for(cls).decode(f'{{"it": {at}}}'.encode())
+    with pytest.raises(ValueError, match="Model.it"):
+        serde_for(Partial(model(float))).decode(f'{{"it": {LONG_FRACTION}}}'.encode())
+
+
+@each_kind
+def test_member_of_faust_and_printed_floats_are_read(model):
+    for hint in (float, Any):
+        for price in ("19.989999999999998", "19.98999999999999843681"):
+            text = f'{{"it": [{{"it": {price}, "__faust": {{"ns": "a"}}}}], "__faust": {{"ns": "b"}}}}'
+            [item] = serde_for(model(list[model(hint)])).decode(text.encode()).it
+            assert (type(item.it), item.it) == (float, 19.99)
+
+
+def test_each_pydantic_class_has_its_own_rule_for_extra_members():
+    class Lenient(pydantic.BaseModel, extra="ignore"):
+        strict: KINDS["pydantic"](int) | None = pydantic.Field(None, alias="s")
+
+    for outer in (KINDS["pydantic"], KINDS["dataclass"]):
+        serde = serde_for(outer(dict[str, list[Lenient]]))
+        assert serde.decode(b'{"it": {"a": [{"s": {"it": 1}, "new": {"x": 1}}]}}').it["a"][0].strict.it == 1
+        for text in [b'{"it": {"a": [{"s": {"it": 1, "new": 1}}]}}', b'{"it": {}, "new": 1}']:
+            with pytest.raises(ValueError, match="new would be dropped"):
+                serde.decode(text)
+
+
 def test_member_that_is_read_but_not_written_is_accepted():
     class Aliased(pydantic.BaseModel):
         count: int = pydantic.Field(0, validation_alias="n")
@@ -145,7 +180,11 @@ READERS = {
 LONG_FRACTION, NANOSECONDS = "0.1" + "0" * 20 + "1", '"2026-01-01T00:00:00.000001999Z"'
 
 
-@pytest.mark.parametrize("wrap", [lambda cls: cls, Partial, lambda cls: cls | None], ids=["whole", "partial", "nested"])
+@pytest.mark.parametrize(
+    "wrap",
+    [lambda cls: cls, lambda cls: Partial(cls, nanoseconds=False), lambda cls: cls | None],
+    ids=["whole", "partial", "nested"],
+)
 @pytest.mark.parametrize("model", READERS.values(), ids=READERS)
 def test_renamed_or_unwritten_field_does_not_round(model, wrap):
     for lossy, exact, short, long in [

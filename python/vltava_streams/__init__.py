@@ -8,7 +8,7 @@
 """
 
 from . import agg
-from ._app import App, ErrorAction, KeyLocation, Metrics, TaskMetrics
+from ._app import App, ErrorAction, KeyLocation, Metrics, TaskMetrics, running_apps
 from ._broker import BrokerRecord, KafkaBroker
 from ._errors import Position, SerdeUnavailableError, StoreUnavailableError, StreamsError, TopologyError, position
 from ._expr import Expr, acc, col, fields, key, left, lit, right, when
@@ -33,6 +33,6 @@ __all__ = [
     "Serde", "SerdeUnavailableError", "SessionState", "SessionStore", "SessionWindowed", "State", "Store",
     "StoreUnavailableError", "Stream", "StreamsError", "Table", "TaskMetrics", "TimeWindowed", "Timer", "TopologyError",
     "WindowState", "WindowStore", "Windowed", "WindowedStream", "Windows", "acc", "agg", "col", "fields", "hopping",
-    "join_window", "key", "left", "lit", "position", "right", "session", "sliding", "tumbling", "unlimited", "when",
-    "with_key",
+    "join_window", "key", "left", "lit", "position", "right", "running_apps", "session", "sliding", "tumbling",
+    "unlimited", "when", "with_key",
 ]

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from . import _native, _process
 from ._broker import properties
-from ._errors import SerdeUnavailableError, StoreUnavailableError, StreamsError, TopologyError
-from ._graph import Function, Graph, StoreName, is_async
+from ._errors import StoreUnavailableError, StreamsError, may_skip
+from ._graph import Function, Graph, NoneAction, StoreName, is_async
 from ._loop import Coroutines
 from ._query import Store
 from ._serde import JSON, TEXT, Format, SerdeLike
@@ -88,6 +88,10 @@ class App:
 
     `check_partitions` stops the application at a record of a joined topic that is not in the murmur2 partition of its
     key. Turn it off only if all joined topics share another partitioner, and none is a repartition topic.
+
+    By default, these cause one warning each. `check_timestamps=True` fails a record whose timestamp looks like seconds
+    or microseconds. `on_none="fail"` fails a record for which `map_values` or a joiner returns `None` instead of a
+    value or `DELETE`, and "delete" accepts it. With `keep_text=True`, new values of a text stream are text, not JSON.
     """
 
     def __init__(
@@ -103,10 +107,15 @@ class App:
         async_timeout: Duration = 5,
         async_concurrency: int = 64,
         check_partitions: bool = True,
+        check_timestamps: bool = False,
+        on_none: NoneAction = "warn",
+        keep_text: bool = False,
         config: Mapping[str, object] | None = None,
     ) -> None:
         if is_async(on_error) or not (callable(on_error) or on_error in (None, "fail", "skip")):
             raise ValueError(f'on_error must be "fail", "skip" or a function that is not async, not {on_error!r}')
+        if on_none not in ("warn", "fail", "delete"):
+            raise ValueError(f'on_none must be "warn", "fail" or "delete", not {on_none!r}')
         self.application_id = application_id
         self.config: dict[str, object] = {
             "bootstrap.servers": bootstrap_servers,
@@ -120,7 +129,9 @@ class App:
                 raise ValueError(f"use on_error= and dead_letter_topic= instead of {name}")
         self._on_error = on_error or ("skip" if dead_letter_topic else "fail")
         self._dead_letter_topic = dead_letter_topic
-        self._graph = Graph(application_id, Coroutines(_seconds(async_timeout), async_concurrency))
+        self._graph = Graph(application_id, Coroutines(_seconds(async_timeout), async_concurrency), on_none, keep_text)
+        if check_timestamps:
+            self._graph.native.check_timestamps()
         if check_partitions:
             self._graph.native.check_partitions()
         self._instance: _native.Instance | None = None
@@ -214,9 +225,16 @@ class App:
     def to_mermaid(self) -> str:
         return self._graph.native.to_mermaid()
 
+    def __repr__(self) -> str:
+        state = "created" if self._instance is None else self._instance.state()
+        return f"<App {self.application_id!r} on {self.config['bootstrap.servers']}: {state}>"
+
+    def _repr_markdown_(self) -> str:
+        return f"`{self!r}`\n\n{self._graph.picture()}"
+
     def _decide(self, error: BaseException) -> tuple[bool, str | None]:
         """Returns whether to skip a record, and its dead letter topic."""
-        if not isinstance(error, Exception) or isinstance(error, SerdeUnavailableError | TopologyError):
+        if not isinstance(error, Exception) or not may_skip(error):
             return False, None
         # While the program ends, executors and clients fail for records that are valid.
         is_ending = self._must_stop or isinstance(error, RuntimeError)
@@ -231,8 +249,17 @@ class App:
             return False, None
         return action == "skip", self._dead_letter_topic
 
-    def start(self) -> None:
-        """Checks the topics and starts the threads. It installs no signal handler, and does not wait for tasks."""
+    def start(self, *, replace: bool = False) -> None:
+        """Checks the topics and starts the threads. It installs no signal handler, and does not wait for tasks.
+
+        `replace=True` first closes this process's running applications with the same id, as a notebook's cell needs.
+        """
+        for other in running_apps() if replace else ():
+            if other.application_id == self.application_id:
+                try:
+                    other.close()
+                except Exception:  # noqa: BLE001
+                    _process.logger.exception("the replaced application had failed")
         self._prepare(None)
         self._launch(math.inf)
 
@@ -327,8 +354,11 @@ class App:
             await asyncio.sleep(_POLL_MS / 1000)
 
     def stop(self) -> None:
-        """Starts to close the application, and returns at once."""
+        """Starts to close the application, and returns at once. No task takes a further record."""
         _process.check_not_forked()
+        # A function can run before `start` has returned the instance.
+        while self._is_starting and self._instance is None and _native.in_stream_thread():
+            time.sleep(0.001)
         self._must_stop = True
         if self._instance is not None:
             self._instance.close()
@@ -414,3 +444,8 @@ class App:
     def metrics(self) -> Metrics:
         tasks, prometheus, counters = self._started().metrics()
         return Metrics([TaskMetrics(*task) for task in tasks], prometheus, *counters)
+
+
+def running_apps() -> list[App]:
+    """The applications of this process that have been started and not closed."""
+    return [app for app in _process.running() if isinstance(app, App)]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from . import _native
+from ._values import Headers, header_list
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -76,24 +78,38 @@ class KafkaBroker:
         key: bytes | str | None = None,
         *,
         timestamp: int | None = None,
-        headers: Mapping[str, bytes | None] | Iterable[tuple[str, bytes | None]] = (),
+        headers: Headers = (),
         partition: int | None = None,
     ) -> None:
         """Writes a record and waits for the acknowledgement. Keys are partitioned by murmur2, as in Java."""
-        pairs = list(headers.items() if isinstance(headers, Mapping) else headers)
-        self._broker.produce(topic, _bytes(key), _bytes(value), timestamp, pairs, partition)
+        self._broker.produce(topic, _bytes(key), _bytes(value), timestamp, header_list(headers), partition)
 
     def consume(self, topic: str, count: int = 0, *, timeout: float = 30) -> list[BrokerRecord]:
         """Waits until a topic has at least `count` committed records. Returns all, by partition and offset."""
         deadline = time.monotonic() + timeout
-        while (rows := self._broker.read(topic)) is None or len(rows) < count:
-            if count <= 0:
-                raise LookupError(f"the topic {topic} does not exist")
-            if time.monotonic() >= deadline:
-                problem = "does not exist" if rows is None else f"has {len(rows)} of {count} records"
-                raise TimeoutError(f"the topic {topic} {problem} after {timeout} s")
+        # The event loop of `async with app` runs the application's async functions.
+        hint = "; in a coroutine, use `await consume_async()`" if _is_in_event_loop() else ""
+        while (records := self._read(topic, count, deadline, f"{timeout} s{hint}")) is None:
             time.sleep(_POLL_SECONDS)
-        return sorted((BrokerRecord(*row) for row in rows), key=lambda record: record.partition)
+        return records
+
+    async def consume_async(self, topic: str, count: int = 0, *, timeout: float = 30) -> list[BrokerRecord]:
+        """Like `consume`, without blocking the event loop."""
+        deadline = time.monotonic() + timeout
+        while (records := await asyncio.to_thread(self._read, topic, count, deadline, f"{timeout} s")) is None:
+            await asyncio.sleep(_POLL_SECONDS)
+        return records
+
+    def _read(self, topic: str, count: int, deadline: float, waited: str) -> list[BrokerRecord] | None:
+        """Returns `None` if the caller should wait for more records."""
+        if (rows := self._broker.read(topic)) is not None and len(rows) >= count:
+            return sorted((BrokerRecord(*row) for row in rows), key=lambda record: record.partition)
+        if count <= 0:
+            raise LookupError(f"the topic {topic} does not exist")
+        if time.monotonic() >= deadline:
+            problem = "does not exist" if rows is None else f"has {len(rows)} of {count} records"
+            raise TimeoutError(f"the topic {topic} {problem} after {waited}")
+        return None
 
     def restart(self) -> None:
         """Shuts the broker down, and starts it with the same data and port."""
@@ -115,6 +131,13 @@ class KafkaBroker:
 
 def properties(config: Mapping[str, object]) -> list[tuple[str, str]]:
     return [(key, str(value).lower() if isinstance(value, bool) else str(value)) for key, value in config.items()]
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        return asyncio.get_running_loop().is_running()
+    except RuntimeError:
+        return False
 
 
 def _bytes(data: object) -> bytes | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 _POSITION = "_vltava_position"
+_IS_FATAL = "_vltava_is_fatal"
 
 
 class StreamsError(RuntimeError):
@@ -41,10 +42,22 @@ def position(error: BaseException) -> Position | None:
     return vars(error).get(_POSITION)
 
 
+def forbid_skipping(error: BaseException) -> None:
+    """Marks an exception that concerns more records than the current one."""
+    vars(error)[_IS_FATAL] = True
+
+
+def may_skip(error: BaseException) -> bool:
+    is_fatal = isinstance(error, SerdeUnavailableError | TopologyError) or _IS_FATAL in vars(error)
+    return isinstance(error, Exception) and not is_fatal
+
+
 def from_native(
-    kind: str, message: str, original: BaseException | None, at: tuple[str | None, int, int] | None
+    kind: str, message: str, original: BaseException | None, at: tuple[str | None, int, int] | None, part: str | None
 ) -> BaseException:
     classes = {"topology": TopologyError, "store": StoreUnavailableError, "serde": SerdeUnavailableError}
+    if kind == "locked":
+        message += "; if it runs in this process, as after running a notebook's cell again, call start(replace=True)"
     error = classes.get(kind, StreamsError)(message) if original is None else original
     if at is not None:
         # An exception may be frozen, or raised for several records.
@@ -53,4 +66,6 @@ def from_native(
         if original is not None:
             notes = [note for note in state.get("__notes__", ()) if note != previous]
             state["__notes__"] = [*notes, f"raised {position(error)}"]
+            if part and (note := f"raised while decoding the {part}; check the source's {part}=") not in notes:
+                state["__notes__"].insert(-1, note)
     return error

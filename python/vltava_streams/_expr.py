@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import operator
+import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import is_dataclass
 from typing import Any, NoReturn
 
 from . import _native
+from ._values import IMMUTABLE
 
 _Native = _native.Expr
+_MAX_TEXT = 200
 
 
 def _is_model(value: object) -> bool:
@@ -39,14 +42,24 @@ def _merge(value: Any, added: dict[str, Any]) -> dict[str, Any]:
     return {**value, **added}
 
 
-def _combine(build: Callable[[list[_Native]], _Native], operands: Iterable[object]) -> Expr:
+def _combine(name: str, build: Callable[[list[_Native]], _Native], operands: Iterable[object]) -> Expr:
     parts = [lit(operand) for operand in operands]
-    return Expr(build([part._node for part in parts]), frozenset().union(*(part._inputs for part in parts)))
+    inputs = frozenset[str]().union(*(part._inputs for part in parts))
+    return Expr(build([part._node for part in parts]), inputs, f"{name}({', '.join(part._text for part in parts)})")
+
+
+def constant_text(value: object) -> str:
+    """The same text in each process: it has neither an address nor the order of a set."""
+    if isinstance(value, list | tuple | set | frozenset):
+        return f"[{', '.join(sorted(map(constant_text, value)))}]"
+    if isinstance(value, dict):
+        return constant_text([f"{constant_text(key)}: {constant_text(item)}" for key, item in value.items()])
+    return repr(value) if type(value) in IMMUTABLE or isinstance(value, slice) else type(value).__name__
 
 
 def _operation(name: str, function: Callable[..., Any], *operands: object) -> Expr:
     """`function` defines the operation, and runs for the operands that Rust does not handle."""
-    return _combine(lambda nodes: _Native.operation(name, function, nodes), operands)
+    return _combine(name, lambda nodes: _Native.operation(name, function, nodes), operands)
 
 
 def _method(name: str, *operands: object) -> Expr:
@@ -64,8 +77,10 @@ def _reflected(name: str) -> Callable[[Expr, object], Expr]:
 class Expr:
     """A computation on a record. Start with `col()`. `&`, `|` and `~` mean `and`, `or` and `not`."""
 
-    def __init__(self, node: _Native, inputs: frozenset[str] = frozenset()) -> None:
+    def __init__(self, node: _Native, inputs: frozenset[str] = frozenset(), text: str = "") -> None:
         self._node, self._inputs = node, inputs
+        # Stores record this text, so it must not change between versions.
+        self._text = text if len(text) <= _MAX_TEXT else f"{text[:40]}...{zlib.crc32(text.encode()):08x}"
         # For a field: the same field, with `None` if it is missing.
         self._lenient: Expr | None = None
 
@@ -99,6 +114,9 @@ class Expr:
     def __invert__(self) -> Expr:
         return when(self, False, True)
 
+    def __repr__(self) -> str:
+        return f"<Expr {self._text}>"
+
     def __bool__(self) -> NoReturn:
         raise TypeError("an expression has no truth value yet; use (a > 1) & (b < 2), |, ~, is_in() or when()")
 
@@ -109,7 +127,7 @@ class Expr:
         if isinstance(index, Expr):
             item = _operation("item", _item, self, index)
         else:
-            item = Expr(self._node.item(index, _item), self._inputs)
+            item = Expr(self._node.item(index, _item), self._inputs, f"{self._text}[{constant_text(index)}]")
         item._lenient = self.get(index)
         return item
 
@@ -187,7 +205,7 @@ def _condition(operand: object) -> Expr:
 
 
 def _input(name: str, index: int, path: Iterable[str | int]) -> Expr:
-    expr = Expr(_Native.input(index), frozenset([name]))
+    expr = Expr(_Native.input(index), frozenset([name]), name)
     for step in path:
         expr = expr[step]
     return expr
@@ -231,19 +249,20 @@ def lit(value: object) -> Expr:
     if callable(value):
         raise TypeError(f"an expression cannot contain the function {value!r}; call it in a step of its own")
     if not isinstance(value, dict | list | tuple) or not _has_expression(value):
-        return Expr(_Native.literal(value))
+        return Expr(_Native.literal(value), text=constant_text(value))
     if isinstance(value, dict):
         return fields(**value)
     if isinstance(value, tuple):
-        return _combine(_Native.pack, value)
+        return _combine("tuple", _Native.pack, value)
     return _operation("list", lambda *items: list(items), *value)
 
 
 def fields(**values: object) -> Expr:
     """A dict with these fields."""
-    return _combine(lambda nodes: _Native.fields(list(values), nodes), values.values())
+    name = f"fields[{', '.join(values)}]"
+    return _combine(name, lambda nodes: _Native.fields(list(values), nodes), values.values())
 
 
 def when(condition: object, then: object, otherwise: object) -> Expr:
     """Python's `then if condition else otherwise`."""
-    return _combine(lambda nodes: nodes[0].choose(nodes[1], nodes[2]), [condition, then, otherwise])
+    return _combine("when", lambda nodes: nodes[0].choose(nodes[1], nodes[2]), [condition, then, otherwise])

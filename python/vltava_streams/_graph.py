@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Generic, TypeAlias
+from typing import Any, Generic, Literal, TypeAlias
 
 from . import _native
 from ._errors import TopologyError
 from ._expr import Expr, acc, col, key, left, lit, right
+from ._functions import never_returns_value
 from ._loop import Coroutines
+from ._process import logger
 from ._serde import Format, resolve
-from ._values import Duration, K, R, V, W, isolate, optional_millis
+from ._values import DELETE, Duration, K, R, V, W, isolate, optional_millis
 
 
 @dataclass(frozen=True)
@@ -28,6 +31,7 @@ def with_key(function: Callable[..., R | Awaitable[R]]) -> WithKey[R]:
     return WithKey(function)
 
 
+NoneAction: TypeAlias = Literal["warn", "fail", "delete"]
 Function: TypeAlias = Callable[[V], R | Awaitable[R]] | WithKey[R] | Expr
 Binary: TypeAlias = Callable[[K, W], R | Awaitable[R]] | WithKey[R] | Expr
 
@@ -52,6 +56,8 @@ _RESULT_PARTS: dict[str, Callable[[Any], object]] = {
 }
 # These steps test, copy or encode a function's result at once, and keep no object of it.
 _DISCARDING_STEPS = {*_RESULT_PARTS, "table-filter", "aggregate"}
+# In these steps, the result `None` is a tombstone.
+_VALUE_STEPS = {"map-values", "table-map-values", "join"}
 
 
 class Materialized:
@@ -59,6 +65,9 @@ class Materialized:
 
     `retention` keeps closed windows for queries. `versioned` keeps each row's history for joins. `expire_after` deletes
     rows by stream time. Without `emit_every_update`, an aggregate emits each key's latest value at a commit.
+
+    `built_for` adds to what the store records about itself, such as `{"unit": "cents"}`. The application does not
+    start if the store was built with another value.
     """
 
     def __init__(
@@ -72,6 +81,7 @@ class Materialized:
         in_memory: bool = False,
         changelog: bool = True,
         changelog_config: Mapping[str, object] | None = None,
+        built_for: Mapping[str, object] | None = None,
     ) -> None:
         if not isinstance(name, str):
             raise TypeError(f"expected the name of a store, not {name!r}")
@@ -81,6 +91,7 @@ class Materialized:
         self.expire_after_ms = optional_millis(expire_after)
         self.emit_every_update, self.in_memory, self.changelog = emit_every_update, in_memory, changelog
         self.changelog_config = {name: str(value) for name, value in (changelog_config or {}).items()}
+        self.built_for = {name: str(value) for name, value in (built_for or {}).items()}
 
 
 StoreName: TypeAlias = str | Materialized
@@ -94,8 +105,9 @@ class StoreInfo:
 
 
 class Graph:
-    def __init__(self, application_id: str, coroutines: Coroutines) -> None:
+    def __init__(self, application_id: str, coroutines: Coroutines, on_none: NoneAction, keeps_text: bool) -> None:
         self.id, self.coroutines = application_id, coroutines
+        self.on_none, self.keeps_text = on_none, keeps_text
         self.native = _native.Topology(application_id)
         self.is_frozen = False
         self.has_async = False
@@ -120,11 +132,18 @@ class Graph:
             self.note_python("serde", serde)
         return compiled
 
-    def store(self, store: StoreName, kind: str = "key-value") -> Materialized:
+    def store(
+        self, store: StoreName, kind: str = "key-value", aspects: Mapping[str, str] | None = None
+    ) -> Materialized:
         self.edit()
-        options = store if isinstance(store, Materialized) else Materialized(store)
+        options = copy.copy(store) if isinstance(store, Materialized) else Materialized(store)
+        options.built_for = {**(aspects or {}), **options.built_for}
         self.stores[options.name] = StoreInfo(kind)
         return options
+
+    def picture(self) -> str:
+        """Markdown that JupyterLab draws as a flowchart."""
+        return f"```mermaid\n{self.native.to_mermaid()}\n```"
 
     def changelog(self, store: Materialized) -> str:
         return f"{self.id}-{store.name}-changelog"
@@ -142,7 +161,23 @@ class Graph:
             return expr._node
         call, parameters = self._callable(step, function, kind)
         arguments, keeps_result = [it._node for it in parameters.values()], step not in _DISCARDING_STEPS
-        return _native.Expr.call(call, arguments, self.coroutines.wait, keeps_result)
+        result = _native.Expr.call(call, arguments, self.coroutines.wait, keeps_result)
+        given = lit(True) if kind == "joiner" else col()
+        return self.new_value(step, function, result, given._node) if step in _VALUE_STEPS else result
+
+    def new_value(self, step: str, function: object, result: _native.Expr, given: _native.Expr) -> _native.Expr:
+        """Turns `DELETE` into a tombstone, and reports the result `None` for a value that was not `None`."""
+        return result.new_value(given, DELETE, lambda: self.report_none(step, function))
+
+    def report_none(self, step: str, function: object) -> None:
+        problem = (
+            f"{_name(function)} in {step} returned None, which is a tombstone and deletes its key; return the new "
+            "value, or DELETE if you mean that"
+        )
+        if self.on_none == "fail":
+            raise TypeError(problem)
+        if self.on_none == "warn":
+            logger.warning('%s. App(on_none="fail") makes this an error', problem)
 
     def starter(self, step: str, function: object, kind: str) -> Callable[[Any, Any, _native.Completion], None]:
         """Starts calls of an `async` function without waiting for them."""
@@ -180,6 +215,8 @@ class Graph:
         check_signature(step, function, list(parameters), hint.get(kind, ""))
         if inspect.isgeneratorfunction(function) and not step.startswith("flat"):
             raise TypeError(f"{step} would never run the body of a generator; use flat_map_values")
+        if step not in ("peek", "for-each") and self.on_none != "delete" and never_returns_value(function):
+            logger.warning("%s in %s never returns a value, so it deletes or drops each record", _name(function), step)
         self.note_python(step, function)
         if not inspect.isasyncgenfunction(function):
             return function, parameters
@@ -189,6 +226,11 @@ class Graph:
             return [isolate(item) async for item in generate(*arguments)]
 
         return collect, parameters
+
+
+def _name(function: object) -> str:
+    function = function.function if isinstance(function, WithKey) else function
+    return getattr(function, "__qualname__", type(function).__name__)
 
 
 def check_signature(step: str, function: Callable[..., Any], parameters: list[str], hint: str = "") -> None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeAlias
 from . import _native
 from ._errors import TopologyError
 from ._expr import Expr, acc, col, fields, lit, when
+from ._functions import fingerprint
 from ._graph import Binary, Graph, Materialized, StoreName, WithKey, check_same_keys
 from ._serde import JSON, LONG, Format, SerdeLike
 from ._table import Table
@@ -42,6 +43,16 @@ def _aggregators(
     )
 
 
+def _aspects(operator: str, *steps: object) -> dict[str, str]:
+    """What a store records about its aggregation. A function may be edited, but an expression says what it does."""
+    steps = tuple(it.function if isinstance(it, WithKey) else it for it in steps)
+    aspect = "function" if any(map(callable, steps)) else "expression"
+    return {"operator": operator, aspect: " ".join(map(fingerprint, steps))}
+
+
+_COUNT = {"operator": "count"}
+
+
 class _Named:
     """The expressions of `agg()`. A field that a stored row lacks starts from its initial value."""
 
@@ -51,7 +62,8 @@ class _Named:
         self.format = graph.format(value, JSON)
         if not parts or not all(isinstance(part, Aggregation) for part in parts.values()):
             raise TypeError('agg() takes named aggregations, such as total=agg.sum("cents")')
-        self.parts = {name: (it._in_json or it) if self.format is JSON else it for name, it in parts.items()}
+        self.parts = {name: (it._in_json or it) if self.format.name == "json" else it for name, it in parts.items()}
+        self.aspects = {"operator": "agg", **{f"field {name}": it._describe() for name, it in parts.items()}}
         # Windows pass tombstones to the aggregator.
         self.add = self.each(lambda _, part, state: when(col().is_null(), state, part._apply(part._add, state)))
         self.merge = self.each(lambda name, part, state: part._combine(state, col().get(name)))
@@ -89,11 +101,11 @@ class _Aggregatable(Generic[K, V]):
 
     def count(self, store: StoreName, *, final: bool = False) -> Table[K, int]:
         """Counts the records. The changelog holds Kafka's Long, and `to()` writes JSON by default."""
-        return replace(self._build(store, 0, acc() + 1, acc() + col(), LONG, final), _value=JSON)
+        return replace(self._build(store, _COUNT, 0, acc() + 1, acc() + col(), LONG, final), _value=JSON)
 
     def reduce(self, store: StoreName, function: Aggregator[V, V], *, final: bool = False) -> Table[K, V]:
         """Takes the first value as it is, and adds each later one with `function(aggregate, value)`."""
-        return self._build(store, _FIRST_VALUE, function, function, self._value, final)
+        return self._build(store, _aspects("reduce", function), _FIRST_VALUE, function, function, self._value, final)
 
     def aggregate(
         self,
@@ -106,7 +118,8 @@ class _Aggregatable(Generic[K, V]):
         final: bool = False,
     ) -> Table[K, R]:
         """`add(aggregate, value)` returns the new aggregate or `DELETE`. Sessions also need `merge` for two of them."""
-        return self._build(store, initial, add, merge, self._graph.format(value, JSON), final)
+        values = self._graph.format(value, JSON)
+        return self._build(store, _aspects("aggregate", add), initial, add, merge, values, final)
 
     def agg(
         self, store: StoreName, /, *, final: bool = False, value: _SerdeOrPart = None, **parts: Aggregation
@@ -116,11 +129,12 @@ class _Aggregatable(Generic[K, V]):
         `value` is the serde of that dict, such as a `TypedDict`, for types that JSON lacks.
         """
         named = _Named(self._graph, parts, value)
-        return named.finish(store, self._build(store, {}, named.add, named.merge, named.format, final))
+        return named.finish(store, self._build(store, named.aspects, {}, named.add, named.merge, named.format, final))
 
     def _build(
         self,
         store: StoreName,
+        aspects: Mapping[str, str],
         initial: object,
         add: object,
         merge: object,
@@ -140,7 +154,7 @@ class _Aggregatable(Generic[K, V]):
             raise TopologyError("only windows have final results; call windowed_by() first")
         if kind == "session" and merge is None:
             raise TypeError("an aggregate of sessions needs merge=, which combines two aggregates")
-        options = self._graph.store(store, kind)
+        options = self._graph.store(store, kind, aspects)
         build = _aggregators(self._graph, options, initial, values)
         adder, rest = build(add), [(other, build(step)) for other, step in others]
         table = handle.aggregate(options, keys.stored, adder, build(merge) if kind == "session" else adder, rest)
@@ -206,7 +220,8 @@ class Cogroup(Generic[K, R]):
     ) -> Table[K, R]:
         first: _Aggregatable[Any, Any] = self._first.windowed_by(self._windows) if self._windows else self._first
         values = first._graph.format(value, JSON)
-        return first._build(store, self._initial, self._add, merge, values, final, self._others)
+        aspects = _aspects("aggregate", self._add, *(add for _, add in self._others))
+        return first._build(store, aspects, self._initial, self._add, merge, values, final, self._others)
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -220,10 +235,10 @@ class GroupedTable(Generic[K, V]):
     _value: Format
 
     def count(self, store: StoreName) -> Table[K, int]:
-        return replace(self._build(store, 0, acc() + 1, acc() - 1, LONG), _value=JSON)
+        return replace(self._build(store, _COUNT, 0, acc() + 1, acc() - 1, LONG), _value=JSON)
 
     def reduce(self, store: StoreName, add: Aggregator[V, V], subtract: Aggregator[V, V]) -> Table[K, V]:
-        return self._build(store, _FIRST_VALUE, add, subtract, self._value)
+        return self._build(store, _aspects("reduce", add, subtract), _FIRST_VALUE, add, subtract, self._value)
 
     def aggregate(
         self,
@@ -234,15 +249,24 @@ class GroupedTable(Generic[K, V]):
         *,
         value: SerdeLike[Any] | None = None,
     ) -> Table[K, R]:
-        return self._build(store, initial, add, subtract, self._graph.format(value, JSON))
+        aspects = _aspects("aggregate", add, subtract)
+        return self._build(store, aspects, initial, add, subtract, self._graph.format(value, JSON))
 
     def agg(self, store: StoreName, /, *, value: _SerdeOrPart = None, **parts: Aggregation) -> Table[K, dict[str, Any]]:
         """Takes `count`, `sum` and `mean`."""
         named = _Named(self._graph, parts, value)
-        return named.finish(store, self._build(store, {}, named.add, named.subtract(), named.format))
+        return named.finish(store, self._build(store, named.aspects, {}, named.add, named.subtract(), named.format))
 
-    def _build(self, store: StoreName, initial: object, add: object, subtract: object, values: Format) -> Table[K, Any]:
-        options, codecs = self._graph.store(store), (self._key.stored, self._value.stored)
+    def _build(
+        self,
+        store: StoreName,
+        aspects: Mapping[str, str],
+        initial: object,
+        add: object,
+        subtract: object,
+        values: Format,
+    ) -> Table[K, Any]:
+        options, codecs = self._graph.store(store, aspects=aspects), (self._key.stored, self._value.stored)
         build = _aggregators(self._graph, options, initial, values)
         table = self._table.aggregate(options, self._group, codecs, build(add), build(subtract))
         return Table(self._graph, table, self._key, values)

@@ -19,16 +19,27 @@ from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 from uuid import UUID
 
 from . import _native
+from ._typed import from_numpy, type_name
 
 SchemaType = Literal["JSON", "AVRO", "PROTOBUF"]
 Function = Callable[[Any], Any]
 
 # The JSON of a Protobuf record names its message in this member.
 TYPE_MEMBER = "@type"
+# Faust names a record's class in this member.
+FAUST_MEMBER = "__faust"
+DROP_NANOSECONDS = "drop them with Partial(model, members=False)"
 MAX_CACHED_TYPES = 1024
 
 _MISMATCH = (TypeError, ValueError, ArithmeticError)
 _FRACTION = re.compile(r"[.,](\d+)")
+
+
+class MayDrop(NamedTuple):
+    """What a model may leave out of its input."""
+
+    members: bool = False
+    nanoseconds: bool = False
 
 
 class Converter(NamedTuple):
@@ -42,8 +53,8 @@ class Converter(NamedTuple):
 class Converters:
     """Builds the converters of one format. `other` returns those of the classes that a library converts."""
 
-    def __init__(self, format: SchemaType, other: Callable[[Any], Converter | None], is_partial: bool) -> None:
-        self._is_partial = is_partial
+    def __init__(self, format: SchemaType, other: Callable[[Any], Converter | None], may_drop: MayDrop) -> None:
+        self._may_drop = may_drop
         self._other = other
         self._format = format
         self._classes: dict[object, Converter] = {
@@ -52,8 +63,8 @@ class Converters:
             Decimal: Converter(lambda it: Decimal(_expect(it, str, int, Decimal)), _text(Decimal, Decimal, str).dump),
             UUID: _text(UUID, UUID, str),
             date: _text(date, date.fromisoformat, date.isoformat),
-            time: _text(time, lambda text: time.fromisoformat(_microseconds(text)), time.isoformat),
-            datetime: _text(datetime, lambda text: datetime.fromisoformat(_microseconds(text)), datetime.isoformat),
+            time: _text(time, lambda text: time.fromisoformat(self._microseconds(text)), time.isoformat),
+            datetime: _text(datetime, lambda it: datetime.fromisoformat(self._microseconds(it)), datetime.isoformat),
             bytes: _text(bytes, lambda text: text.encode("latin-1"), lambda data: data.decode("latin-1"))
             if format == "AVRO"
             else _text(bytes, lambda it: base64.b64decode(it, validate=True), lambda it: base64.b64encode(it).decode()),
@@ -107,7 +118,7 @@ class Converters:
 
     def _dataclass(self, cls: Any, hint: Any) -> Converter:
         def load(members: Any) -> Any:
-            if not known.issuperset(_expect(members, dict)) and not self._is_partial:
+            if not known.issuperset(_expect(members, dict)) and not self._may_drop.members:
                 raise dropped(f"{cls.__name__}.{min(members.keys() - known)}")
             values: dict[str, Any] = dict.fromkeys(nullable)
             for name, converter in converters:
@@ -135,11 +146,19 @@ class Converters:
         # The class may contain itself.
         self._classes[hint] = Converter(load, dump, frozenset(field.name for field in fields))
         converters = [(field.name, self.of(hints[field.name])) for field in fields]
-        known = self._classes[hint].fields | ({TYPE_MEMBER} if self._format == "PROTOBUF" else set())
+        known = self._classes[hint].fields | {TYPE_MEMBER if self._format == "PROTOBUF" else FAUST_MEMBER}
         without_init = [field.name for field in fields if not field.init]
         required = [it.name for it in fields if it.init and it.default is it.default_factory is dataclasses.MISSING]
         nullable = [name for name in required if _is_optional(hints[name])]
         return self._classes[hint]
+
+    def _microseconds(self, text: str) -> str:
+        """ISO 8601 in the form that Python 3.10 parses. Later versions would drop the nanoseconds."""
+        if fraction := _FRACTION.search(text):
+            if fraction[1][6:].strip("0") and not self._may_drop.nanoseconds:
+                raise ValueError(f"Python cannot hold the nanoseconds of {text}; use str, or {DROP_NANOSECONDS}")
+            text = text.replace(fraction[0], f".{fraction[1][:6]:0<6}", 1)
+        return text.replace("Z", "+00:00")
 
     def _load_float(self, value: Any) -> float:
         if self._format != "JSON" and str(value).partition(":")[0] in ("NaN", "Infinity", "-Infinity"):
@@ -192,7 +211,7 @@ def with_floats(value: Any) -> Any:
         return [with_floats(item) for item in value]
     if not isinstance(value, Decimal):
         return value
-    if Decimal(repr(float(value))) != value:
+    if Decimal(repr(float(value))) != value and not _native.fits_float(str(value)):
         raise ValueError(f"a float would change {value}; read it into a field of the dataclass")
     return float(value)
 
@@ -200,7 +219,12 @@ def with_floats(value: Any) -> Any:
 def _expect(value: Any, *classes: type) -> Any:
     if type(value) in classes or (isinstance(value, classes) and not isinstance(value, bool)):
         return value
-    raise TypeError(f"expected {' or '.join(cls.__name__ for cls in classes)}, found {type(value).__name__}")
+    if (scalar := from_numpy(value)) is not value and type(scalar) in classes:
+        return scalar
+    expected = " or ".join(cls.__name__ for cls in classes)
+    if value is None:
+        raise TypeError(f"expected {expected}, found None; add `| None` to the hint to accept it")
+    raise TypeError(f"expected {expected}, found {type_name(value)}")
 
 
 def _bound(hint: Any, arguments: dict[object, object]) -> Any:
@@ -212,15 +236,6 @@ def _bound(hint: Any, arguments: dict[object, object]) -> Any:
 
 def _is_optional(hint: Any) -> bool:
     return get_origin(hint) in (typing.Union, types.UnionType) and type(None) in get_args(hint)
-
-
-def _microseconds(text: str) -> str:
-    """ISO 8601 in the form that Python 3.10 parses. Later versions would drop the nanoseconds."""
-    if fraction := _FRACTION.search(text):
-        if fraction[1][6:].strip("0"):
-            raise ValueError(f"Python's times cannot hold the nanoseconds of {text}; use str")
-        text = text.replace(fraction[0], f".{fraction[1][:6]:0<6}", 1)
-    return text.replace("Z", "+00:00")
 
 
 def _integer_key(text: str) -> int:

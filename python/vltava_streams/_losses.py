@@ -18,7 +18,7 @@ from operator import getitem
 from typing import Any
 
 from . import _native
-from ._hints import TYPE_MEMBER, SchemaType, dropped, field_names
+from ._hints import DROP_NANOSECONDS, FAUST_MEMBER, TYPE_MEMBER, MayDrop, SchemaType, dropped, field_names
 from ._serde import Json
 from ._values import IMMUTABLE, parse_exact
 
@@ -37,9 +37,10 @@ class InputCheck:
     """With `has_variants`, one path can belong to several classes. With `has_arrays`, a list can be a model."""
 
     def __init__(
-        self, load: Callable[[bytes], Any], format: SchemaType, is_partial: bool, has_variants: bool, has_arrays: bool
+        self, load: Callable[[bytes], Any], format: SchemaType, may_drop: MayDrop, has_variants: bool, has_arrays: bool
     ) -> None:
-        self._load, self._is_partial, self._has_variants, self._has_arrays = load, is_partial, has_variants, has_arrays
+        self._load, self._has_variants, self._has_arrays = load, has_variants, has_arrays
+        self._is_partial, self._keeps_times = may_drop.members, not may_drop.nanoseconds
         self._ignored = f".{TYPE_MEMBER}" if format == "PROTOBUF" else None
         # The members that the model reads but does not write, such as aliases and omitted defaults.
         self._read_members: set[object] = {self._ignored}
@@ -56,7 +57,9 @@ class InputCheck:
         for steps, read, written in _changes(parse_exact(data.decode()), parse_exact(dumped.decode()), ()):
             path, name = "".join(f".{step}" for step in steps if isinstance(step, str)), steps[-1] if steps else 0
             if self._rounds(data, steps, read, parts) or (written is ... and _rounds_key(name, parts)):
-                raise ValueError(f"{type(model).__name__}{path} would be rounded; declare it as Decimal, int or str")
+                is_time = self._keeps_times and isinstance(read, str) and not _NUMBER.fullmatch(read)
+                remedy = f"if it has nanoseconds, {DROP_NANOSECONDS}" if is_time else "or as Decimal or int"
+                raise ValueError(f"{type(model).__name__}{path} would be rounded; declare it as str, {remedy}")
             is_plain = paths and not self._has_variants and isinstance(read, Decimal) and any(_roundings(read))
             if is_plain and len(self._plain_floats) < _MAX_READ_MEMBERS:
                 self._plain_floats.add(path)
@@ -67,7 +70,7 @@ class InputCheck:
                     continue
                 path += f"[{name}]"
             if (member := (steps, classes) if self._has_variants else path) not in self._read_members:
-                if not self._reads(data, steps, read):
+                if FAUST_MEMBER not in steps and not _is_ignored(model, steps) and not self._reads(data, steps, read):
                     raise dropped(type(model).__name__ + path)
                 if len(self._read_members) < _MAX_READ_MEMBERS:
                     self._read_members.add(member)
@@ -82,7 +85,7 @@ class InputCheck:
         return any(self._reads(data, (*steps, name), item) for name, item in islice(inner, 1))
 
     def _rounds(self, data: bytes, steps: _Steps, value: object, parts: list[Any]) -> bool:
-        for is_result, other in _roundings(value):
+        for is_result, other in _roundings(value, self._keeps_times):
             # Another member may have the same value as the result, and a set keeps one of both.
             if count := sum(map(is_result, parts)):
                 changed = self._parts_with(data, steps, other)
@@ -101,6 +104,37 @@ class InputCheck:
             return _parts(self._load(changed))
         except Exception:  # noqa: BLE001
             return []
+
+
+def _is_ignored(part: Any, steps: _Steps) -> bool:
+    """Whether the member is an extra one of a pydantic class that declares `extra="ignore"`."""
+    ignores = False
+    for step in steps:
+        while getattr(type(part), "__pydantic_root_model__", False):
+            part = part.root
+        cls = type(part)
+        if (config := getattr(cls, "model_config", getattr(cls, "__pydantic_config__", None))) is not None:
+            ignores = config.get("extra") == "ignore"
+        if (names := field_names(cls)) is not None:
+            fields = getattr(cls, "model_fields", None) or getattr(cls, "__pydantic_fields__", {})
+            name = next((it for it in names if step in _input_names(it, fields.get(it))), None)
+            if name is None:
+                return ignores
+            part = getattr(part, name)
+        elif isinstance(part, Mapping):
+            part = next((item for key, item in part.items() if step in (key, str(key))), None)
+        elif isinstance(part, list | tuple | deque) and isinstance(step, int) and step < len(part):
+            part = part[step]
+        elif isinstance(part, set | frozenset):
+            part = next(iter(part), None)
+        else:
+            return False
+    return False
+
+
+def _input_names(name: str, field: Any) -> list[object]:
+    alias = getattr(field, "validation_alias", None)
+    return [name, *getattr(alias, "choices", [alias])]
 
 
 def _changes(read: Any, written: Any, steps: _Steps) -> Iterator[tuple[_Steps, Any, Any]]:
@@ -147,7 +181,7 @@ def _rounds_key(name: str | int, parts: list[Any]) -> bool:
     return bool(tests) and any(is_result(key) for key in keys for is_result in tests)
 
 
-def _roundings(value: Any) -> Iterator[_Rounding]:
+def _roundings(value: Any, of_times: bool = True) -> Iterator[_Rounding]:
     """The ways in which a float, a time or a duration could round a JSON value."""
     if isinstance(value, str) and value.lstrip().startswith(("[", "{")):
         # pydantic's `Json` parses text.
@@ -155,9 +189,9 @@ def _roundings(value: Any) -> Iterator[_Rounding]:
             inner = _parts(parse_exact(value))
         except ValueError:
             return
-        yield from ((is_result, "") for it in inner for is_result, _ in _roundings(it))
+        yield from ((is_result, "") for it in inner for is_result, _ in _roundings(it, of_times))
     elif isinstance(value, str) and not _NUMBER.fullmatch(value):
-        if found := _NANOSECONDS.search(value):
+        if of_times and (found := _NANOSECONDS.search(value)):
             other = f"{value[: found.start(1)]}{(int(found[1]) + 10) % _MICROSECONDS:06}{value[found.end(1) :]}"
             yield _has_microseconds(int(found[1])), other
     elif type(value) in (int, Decimal, str):
@@ -170,6 +204,8 @@ def _roundings(value: Any) -> Iterator[_Rounding]:
         elif cls is not int:
             # The last digits of a float such as `time.time()` are noise.
             number = Decimal(f"{nearest:.15g}")
+        if not of_times:
+            return
         # pydantic reads a large number as milliseconds.
         if abs(nearest) < 1e15 and (count := abs(number) * (1000 if abs(nearest) > 2e10 else _MICROSECONDS)) % 1:
             yield _has_microseconds(int(count)), cls(number + Decimal("0.0123"))

@@ -16,9 +16,10 @@ from types import UnionType
 from typing import Any, NoReturn, Union, get_args, get_origin, is_typeddict
 
 from . import _native
-from ._hints import MAX_CACHED_TYPES, Converter, Converters, SchemaType, field_hints, field_names
+from ._hints import MAX_CACHED_TYPES, Converter, Converters, MayDrop, SchemaType, field_hints, field_names
 from ._losses import InputCheck
 from ._serde import Format, Json, Serde
+from ._typed import type_name
 from ._values import IMMUTABLE, V
 
 
@@ -31,18 +32,27 @@ _print = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", 
 
 
 class Partial(Serde[V]):
-    """Reads values into a model that has only some of their members, and drops the others."""
+    """Reads values into a model that cannot hold all of them.
 
-    def __init__(self, model: type[V]) -> None:
+    It drops the `members` that the model lacks, and the `nanoseconds` of times, which Go and .NET write. Pass `False`
+    to make either an error.
+    """
+
+    def __init__(self, model: type[V], *, members: bool = True, nanoseconds: bool = True) -> None:
         self.model = model
+        self._may_drop = MayDrop(members, nanoseconds)
 
     def _format(self) -> Format:
         return serde_for(self)._format()
 
 
 class _Model(Serde[Any]):
-    def __init__(self, hint: Any, load: Callable[[bytes], Any], dump: Callable[[Any], bytes], is_partial: bool) -> None:
-        self.hint, self.load, self.dump, self.is_partial = hint, load, dump, is_partial
+    def __init__(self, hint: Any, load: Callable[[bytes], Any], dump: Callable[[Any], bytes], drop: MayDrop) -> None:
+        self.hint, self.load, self.dump, self.is_partial = hint, load, dump, any(drop)
+
+    def _format_name(self) -> str:
+        """A store's model may be renamed or get new fields."""
+        return "Json"
 
     def bind(self, topic: str, is_key: bool) -> Serde[Any]:
         if is_key and _contains(self.hint, (dict, Mapping, set, frozenset, Any, object)):
@@ -70,9 +80,9 @@ class _Model(Serde[Any]):
 class _LibraryModel(_Model):
     """pydantic and msgspec drop and round input without an error, so each input is compared with its output."""
 
-    def __init__(self, hint: Any, format: SchemaType, is_partial: bool) -> None:
+    def __init__(self, hint: Any, format: SchemaType, may_drop: MayDrop) -> None:
         is_struct = hasattr(get_origin(hint) or hint, "__struct_fields__")
-        super().__init__(hint, *(_msgspec_functions if is_struct else _pydantic_functions)(hint), is_partial)
+        super().__init__(hint, *(_msgspec_functions if is_struct else _pydantic_functions)(hint), may_drop)
         try:
             is_lazy, has_variants = _contains(hint, (Iterable, Generator)), any(map(_is_variant, _hints(hint, set())))
         except TypeError:
@@ -80,7 +90,7 @@ class _LibraryModel(_Model):
             is_lazy, has_variants = False, True
         if is_lazy:
             raise TypeError("a field of type Iterable can be read only once; use list")
-        self._check = InputCheck(self.load, format, is_partial, has_variants, is_struct).check
+        self._check = InputCheck(self.load, format, may_drop, has_variants, is_struct).check
 
     def decode(self, data: bytes) -> Any:
         value = self.load(data)
@@ -96,10 +106,10 @@ class _LibraryModel(_Model):
 
 def serde_for(cls: Any, format: SchemaType = "JSON") -> Serde[Any]:
     """The serde of a model, or of a hint such as `list[Order]`. Raises `TypeError` for a type without a JSON form."""
-    cls, is_partial = (cls.model, True) if isinstance(cls, Partial) else (cls, False)
+    cls, may_drop = (cls.model, cls._may_drop) if isinstance(cls, Partial) else (cls, MayDrop())
 
     def nested(hint: Any) -> Converter | None:
-        if (model := _library_model(hint, format, is_partial)) is None:
+        if (model := _library_model(hint, format, may_drop)) is None:
             return None
         return Converter(
             lambda value: model.decode(Json().encode(value)),
@@ -107,10 +117,10 @@ def serde_for(cls: Any, format: SchemaType = "JSON") -> Serde[Any]:
             frozenset(field_names(hint) or ()),
         )
 
-    if model := _library_model(cls, format, is_partial):
+    if model := _library_model(cls, format, may_drop):
         return model
-    load, dump, _ = Converters(format, nested, is_partial).of(cls)
-    return _Model(cls, lambda data: load(_parse(data.decode())), lambda value: _print(dump(value)).encode(), is_partial)
+    load, dump, _ = Converters(format, nested, may_drop).of(cls)
+    return _Model(cls, lambda data: load(_parse(data.decode())), lambda value: _print(dump(value)).encode(), may_drop)
 
 
 _cached_serde: Callable[[type], Serde[Any]] = lru_cache(MAX_CACHED_TYPES)(serde_for)
@@ -119,18 +129,18 @@ _cached_serde: Callable[[type], Serde[Any]] = lru_cache(MAX_CACHED_TYPES)(serde_
 def to_plain(value: object) -> object:
     """The JSON value of a model. Raises `TypeError` for other objects."""
     if field_names(type(value)) is None:
-        raise TypeError(f"{type(value).__name__} has no JSON form; convert it, or make it a field of a dataclass")
-    return Json().decode(_cached_serde(type(value)).encode(value))
+        raise TypeError(f"{type_name(value)} has no JSON form; convert it, or make it a field of a dataclass")
+    return Json(exact=True).decode(_cached_serde(type(value)).encode(value))
 
 
-def _library_model(hint: Any, format: SchemaType, is_partial: bool) -> _Model | None:
+def _library_model(hint: Any, format: SchemaType, may_drop: MayDrop) -> _Model | None:
     cls = get_origin(hint) or hint
     is_struct = hasattr(cls, "__struct_fields__")
     if not isinstance(cls, type) or not (is_struct or hasattr(cls, "__pydantic_validator__")):
         return None
     if format != "JSON" and _contains(hint, (bytes, bytearray, memoryview)):
         raise TypeError(f"{cls.__name__} encodes bytes differently from {format.title()}; use a dataclass")
-    return _LibraryModel(hint, format, is_partial)
+    return _LibraryModel(hint, format, may_drop)
 
 
 def _msgspec_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[Any], bytes]]:
@@ -143,10 +153,14 @@ def _pydantic_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[An
     import pydantic
 
     adapter = pydantic.TypeAdapter(hint)
+    try:
+        number = _number if _contains(hint, (Decimal,)) else _printed_number
+    except TypeError:
+        number = _number
 
     def load(data: bytes) -> Any:
         # pydantic's parser reads every fraction as a float, even for a Decimal.
-        if _native.has_long_number(data) and (exact := json.loads(data, parse_float=_number)) != json.loads(data):
+        if _native.has_long_number(data) and (exact := json.loads(data, parse_float=number)) != json.loads(data):
             return adapter.validate_python(exact, strict=False)
         return adapter.validate_json(data)
 
@@ -155,6 +169,10 @@ def _pydantic_functions(hint: Any) -> tuple[Callable[[bytes], Any], Callable[[An
 
 def _number(text: str) -> float | Decimal:
     return float(text) if Decimal(repr(float(text))) == Decimal(text) else Decimal(text)
+
+
+def _printed_number(text: str) -> float | Decimal:
+    return float(text) if _native.fits_float(text) else Decimal(text)
 
 
 def _contains(hint: Any, classes: tuple[object, ...]) -> bool:

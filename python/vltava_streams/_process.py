@@ -57,6 +57,11 @@ def register(app: object, close: Callable[[], None]) -> None:
             _log_thread.start()
 
 
+def running() -> list[object]:
+    with _lock:
+        return list(_running)
+
+
 def unregister(app: object) -> None:
     _running.pop(app, None)
     forward_logs()

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Generic, overload
 
 from . import _native
-from ._errors import TopologyError
+from ._errors import TopologyError, forbid_skipping
 from ._graph import Graph, check_signature
 from ._native import Timer
 from ._state import (
@@ -22,7 +22,7 @@ from ._state import (
     WindowState,
     WindowStore,
 )
-from ._values import Duration, Headers, K, Record, Timestamp, V, header_list, millis, to_timestamp
+from ._values import DELETE, Duration, Headers, K, Record, Timestamp, V, header_list, millis, to_timestamp
 
 
 class Processor(ABC, Generic[K, V]):
@@ -39,6 +39,36 @@ class Processor(ABC, Generic[K, V]):
     def punctuate(self, timer: Timer, context: Context) -> Awaitable[None] | None:
         """Runs when a timer is due."""
         raise NotImplementedError(f"{type(self).__name__} has scheduled a timer, but has no punctuate()")
+
+    def before_commit(self, context: Context) -> Awaitable[None] | None:
+        """Runs before a commit that follows a record or a timer. An exception stops the application without it."""
+        return None
+
+    def close(self) -> Awaitable[None] | None:
+        """Runs when the task moves, restarts, fails or stops. Records since the last commit are processed again."""
+        return None
+
+
+class Batches(Processor[K, V]):
+    """The processor of `for_each_batch`."""
+
+    def __init__(self, write: Callable[[list[Record[K, V]]], object], size: int, graph: Graph) -> None:
+        self._write, self._size, self._graph = write, size, graph
+        self._records: list[Record[K, V]] = []
+
+    def process(self, record: Record[K, V], context: Context) -> None:
+        self._records.append(record)
+        if len(self._records) >= self._size:
+            self.before_commit(context)
+
+    def before_commit(self, context: Context) -> None:
+        records, self._records = self._records, []
+        try:
+            if records and inspect.isawaitable(result := self._write(records)):
+                self._graph.coroutines.wait(result)
+        except Exception as error:
+            forbid_skipping(error)
+            raise
 
 
 class Context:
@@ -131,6 +161,20 @@ class Runner:
     def punctuate(self, handle: _native.Context, timer: Timer) -> None:
         self._call(Context(handle, self), self.processor.punctuate, timer)
 
+    def before_commit(self, handle: _native.Context) -> None:
+        if self._has("before_commit", 1):
+            self._call(Context(handle, self), self.processor.before_commit)
+
+    def close(self) -> None:
+        if self._has("close", 0) and inspect.isawaitable(result := self.processor.close()):
+            self.graph.coroutines.wait(result)
+
+    def _has(self, name: str, arguments: int) -> bool:
+        """Whether the processor overrides a method. Its own method of that name may take other arguments."""
+        if not isinstance(self.processor, Processor) or getattr(type(self.processor), name) is getattr(Processor, name):
+            return False
+        return _accepts(getattr(self.processor, name), arguments)
+
     def _call(self, context: Context, method: Callable[..., Any], *arguments: object) -> object:
         ended = context._scheduled
         try:
@@ -170,4 +214,15 @@ def _accepts(function: Callable[..., Any], count: int) -> bool:
 def transformer(graph: Graph, function: Callable[..., Any], stores: Sequence[StateStore]) -> Callable[..., object]:
     check_signature("transform_values", function, ["record", "context"])
     graph.note_python("table-transform-values", function)
-    return Runner(graph, function, stores, True).process
+    process = Runner(graph, function, stores, True).process
+    is_reported = False
+
+    def transform(handle: _native.Context, key: object, value: object) -> object:
+        nonlocal is_reported
+        result = process(handle, key, value)
+        if result is None and value is not None and not is_reported:
+            graph.report_none("transform_values", function)
+            is_reported = True
+        return None if result is DELETE else result
+
+    return transform

@@ -11,10 +11,12 @@ from . import _native
 from ._broker import properties
 from ._hints import SchemaType
 from ._models import Partial, serde_for
-from ._serde import JSON, Format, Serde
+from ._serde import EXACT_JSON, Format, Serde
 from ._values import V
 
 _KEYS = re.compile(r"ssl\..+|basic\.auth\.user\.info|bearer\.auth\.token|http\.read\.timeout\.ms|max\.retries")
+# A schema says which numbers are decimals, and has no place for type tags.
+_PLAIN = Format(EXACT_JSON.output, _native.Codec.named("strict-json"), "json")
 
 
 class SchemaRegistry:
@@ -58,7 +60,7 @@ class _Registered(Serde[V]):
         self.subject_strategy = subject_strategy
         self.auto_register = auto_register
         self.use_latest = use_latest
-        self._json = JSON if model is None else serde_for(model, self.schema_type)._format()
+        self._json = _PLAIN if model is None else serde_for(model, self.schema_type)._format()
 
     def _format(self) -> Format:
         config, codecs = self.registry._properties, (self._json.output, self._json.stored)

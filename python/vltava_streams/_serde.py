@@ -29,7 +29,12 @@ class Serde(Generic[V]):
         return _native.Codec.python(
             lambda topic, is_key, data: bind(topic, is_key).decode(data),
             lambda topic, is_key, value: bind(topic, is_key).encode(value),
+            self._format_name(),
         )
+
+    def _format_name(self) -> str:
+        """What a store records as its codec."""
+        return type(self).__name__
 
     def _format(self) -> Format:
         codec = self._compile()
@@ -59,22 +64,31 @@ def _builtin(name: str) -> Format:
 
 
 JSON, TEXT, LONG = _builtin("json"), _builtin("str"), _builtin("int")
+EXACT_JSON = Format(_native.Codec.named("exact-json"), _native.Codec.named("stored-exact-json"), "json")
 
 
 class Json(Serde[Any]):
-    """JSON, the default for values. A number that a float would round is a `Decimal`, and NaN is rejected.
+    """JSON, the default for values. NaN is rejected. Times, UUIDs, sets and numpy's scalars are converted for output.
+
+    A number that a program has printed from a float, with any number of digits, is a `float`. Other numbers that a
+    float would round are `Decimal`. With `exact=True`, a number is a `float` only if that prints with the same digits.
 
     Keys are written without spaces and with sorted fields. Read keys as `str` or `bytes` to keep their bytes.
     """
 
+    _compiled = JSON
+
+    def __init__(self, *, exact: bool = False) -> None:
+        self._compiled = EXACT_JSON if exact else JSON
+
     def encode(self, value: Any) -> bytes:
-        return JSON.output.dump("", False, value) or b"null"
+        return self._compiled.output.dump("", False, value) or b"null"
 
     def decode(self, data: bytes) -> Any:
-        return JSON.output.load("", False, data)
+        return self._compiled.output.load("", False, data)
 
     def _format(self) -> Format:
-        return JSON if type(self) is Json else super()._format()
+        return self._compiled if type(self) is Json else super()._format()
 
 
 class Pickle(Serde[Any]):

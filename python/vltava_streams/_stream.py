@@ -10,9 +10,9 @@ from . import _native
 from ._errors import TopologyError
 from ._expr import Expr, col, lit, when
 from ._expr import key as key_of
-from ._graph import Binary, Function, Graph, StoreName, WithKey, check_same_keys, is_async
+from ._graph import Binary, Function, Graph, StoreName, WithKey, check_same_keys, check_signature, is_async
 from ._grouped import GroupedStream
-from ._processor import Context, Processor, runner_factory
+from ._processor import Batches, Context, Processor, runner_factory
 from ._serde import JSON, TEXT, Format, SerdeLike
 from ._state import GlobalTable, KeyValueStore, StateStore
 from ._table import Table
@@ -37,6 +37,14 @@ class Stream(Generic[K, V]):
     _key: Format
     _value: Format
     _is_rekeyed: bool = False
+    # Whether the values were text until an operator replaced them.
+    _was_text: bool = False
+
+    def __repr__(self) -> str:
+        return f"<Stream of {self._graph.id!r} with {self._key.name} keys and {self._value.name} values>"
+
+    def _repr_markdown_(self) -> str:
+        return self._graph.picture()
 
     @property
     def _open(self) -> _native.Stream:
@@ -44,8 +52,10 @@ class Stream(Generic[K, V]):
         return self._handle
 
     def _then(self, handle: _native.Stream, *, new_keys: bool = False, new_values: bool = False) -> Stream[Any, Any]:
-        key, value = TEXT if new_keys else self._key, JSON if new_values else self._value
-        return Stream(self._graph, handle, key, value, new_keys or self._is_rekeyed)
+        is_text = self._value.name == TEXT.name
+        keeps_serde = not new_values or (is_text and self._graph.keeps_text)
+        key, value = TEXT if new_keys else self._key, self._value if keeps_serde else JSON
+        return Stream(self._graph, handle, key, value, new_keys or self._is_rekeyed, is_text or self._was_text)
 
     def _evaluate(
         self, step: str, function: object, kind: str = "value", concurrency: int | None = None
@@ -55,7 +65,8 @@ class Stream(Generic[K, V]):
         if concurrency is None and not is_async(function):
             return self._open, _VALUE, graph.compile(step, function, kind)
         concurrency = graph.coroutines.concurrency if concurrency is None else concurrency
-        return self._open.call_async(concurrency, graph.starter(step, function, kind)), _CARRIED, _RESULT
+        result = graph.new_value(step, function, _RESULT, _CARRIED) if step == "map-values" else _RESULT
+        return self._open.call_async(concurrency, graph.starter(step, function, kind)), _CARRIED, result
 
     def _carry(self, step: str, function: object) -> _native.Stream:
         stream, value, result = self._evaluate(step, function)
@@ -136,6 +147,18 @@ class Stream(Generic[K, V]):
     def for_each(self, action: Function[V, object]) -> None:
         self._keep("for-each", action, lambda result: when((result,), False, False))
 
+    def for_each_batch(self, write: Callable[[list[Record[K, V]]], object], *, size: int = 1000) -> None:
+        """Calls `write` with a task's records, when it has `size` of them and before each commit. It may be `async`.
+
+        An exception stops the application without a commit, whatever `on_error` says. After any failure, records can
+        be written again, even with exactly-once.
+        """
+        check_signature("for_each_batch", write, ["records"])
+        if size < 1:
+            raise ValueError(f"size must be at least 1, not {size}")
+        self._graph.note_python("for-each-batch", write)
+        self.process(lambda: Batches(write, size, self._graph))
+
     def print(self, label: str = "stream") -> None:
         self.map_values(lit((key_of(), col()))).for_each(lambda it: print(f"[{label}]: {it[0]!r}, {it[1]!r}"))
 
@@ -189,6 +212,8 @@ class Stream(Generic[K, V]):
     ) -> None:
         """Writes to a topic, or to the one that a function names. `partition` counts modulo the partition count."""
         keys, values = self._formats(key, value)
+        if value is None and values is JSON and self._was_text:
+            values = replace(JSON, output=_native.Codec.named("quoting-json"))
         if not isinstance(topic, str):
             if partition is not None:
                 raise TypeError("partition= needs a fixed topic")

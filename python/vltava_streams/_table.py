@@ -24,8 +24,9 @@ if TYPE_CHECKING:
 class Table(Generic[K, V]):
     """The latest value of each key.
 
-    Its functions must be deterministic, because they also run for look-ups and old values. A result of `None` deletes
-    the row. An exception always stops the application, since skipping a change would leave later tables wrong.
+    Its functions must be deterministic, because they also run for look-ups and old values. The result `DELETE` or
+    `None` deletes the row. An exception always stops the application, since skipping a change would leave later tables
+    wrong.
     """
 
     _graph: Graph
@@ -34,6 +35,12 @@ class Table(Generic[K, V]):
     _value: Format
     # For `agg()` with a mean: the table of the stored states, and the expression that gives their results.
     _states: tuple[_native.Table, Expr] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Table of {self._graph.id!r} with {self._key.name} keys and {self._value.name} values>"
+
+    def _repr_markdown_(self) -> str:
+        return self._graph.picture()
 
     @property
     def _open(self) -> _native.Table:

@@ -15,6 +15,9 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Generic
 from uuid import UUID
 
+# The native module finds these here.
+from ._typed import dump_typed, from_numpy, load_typed, type_name  # noqa: F401
+
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
 
@@ -30,7 +33,7 @@ else:
 
 Duration = timedelta | float
 Timestamp = int | datetime
-Headers = Mapping[str, bytes | None] | Iterable[tuple[str, bytes | None]]
+Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
 MAX_TIME = 2**63 - 1
 _EPOCH = datetime.fromtimestamp(0, timezone(timedelta()))
@@ -41,7 +44,7 @@ SHARING = IMMUTABLE, (type, enum.Enum), sys.getrefcount, gc.get_referents
 
 
 class Delete(enum.Enum):
-    """An aggregator returns `DELETE` to delete its row."""
+    """An aggregator returns `DELETE` to delete its row. For `map_values` and joiners, it is a tombstone."""
 
     DELETE = enum.auto()
 
@@ -93,7 +96,17 @@ def to_timestamp(value: Any) -> int:
 
 
 def header_list(headers: Headers) -> list[tuple[str, bytes | None]]:
-    return list(headers.items() if isinstance(headers, Mapping) else headers)
+    """Text is encoded as UTF-8."""
+    pairs = headers.items() if isinstance(headers, Mapping) else headers
+    return [(name, value if type(value) is bytes else _header_value(name, value)) for name, value in pairs]
+
+
+def _header_value(name: str, value: Any) -> bytes | None:
+    if value is None or isinstance(value, str):
+        return None if value is None else value.encode()
+    if isinstance(value, bytes | bytearray | memoryview | list | tuple):
+        return bytes(value)
+    raise TypeError(f"the header {name!r} must be bytes, str or None, not {type_name(value)}; convert it with str()")
 
 
 def parse_exact(text: str) -> object:
@@ -129,11 +142,23 @@ def to_json(value: object) -> object:
     if isinstance(value, enum.Enum) and value is not DELETE:
         return value.value
     if isinstance(value, Mapping):
-        if not all(isinstance(name, str) for name in value):
-            raise TypeError("the keys of a dict must be str in JSON; convert them")
-        return {str.__str__(name): item for name, item in value.items()}
+        members = {_member_name(name): item for name, item in value.items()}
+        if len(members) < len(value):
+            raise ValueError("two keys of a dict have the same text in JSON; convert them to distinct str")
+        return members
     if isinstance(value, list | tuple):
         return list(value)
+    if isinstance(value, set | frozenset):
+        try:
+            return sorted(value)
+        except TypeError:
+            return sorted(value, key=repr)
+    if (scalar := from_numpy(value)) is not value and type(scalar) is not type(value):
+        return scalar
+    if (numpy := sys.modules.get("numpy")) and isinstance(value, numpy.datetime64):
+        return None if numpy.isnat(value) else str(value)
+    if numpy and isinstance(value, numpy.ndarray):
+        return list(value) if value.ndim else value[()]
     for base, convert in _BASES:
         if isinstance(value, base):
             return convert(value)
@@ -142,4 +167,18 @@ def to_json(value: object) -> object:
     return to_plain(value)
 
 
-_BASES: list[tuple[type, Any]] = [(str, str.__str__), (int, int.__int__), (float, float.__float__)]
+def _member_name(key: object) -> str:
+    name = key if type(key) in (str, int) else to_json(key) if isinstance(key, _NAMES) else from_numpy(key)
+    if type(name) not in (str, int):
+        raise TypeError(f"a dict with {type_name(key)} keys has no JSON form; convert the keys to str")
+    return str(name)
+
+
+_NAMES = str, enum.Enum, UUID, date, time
+_BASES: list[tuple[Any, Any]] = [
+    (str, str.__str__),
+    (int, int.__int__),
+    (float, float.__float__),
+    ((date, time), lambda it: it.isoformat()),
+    (UUID, str),
+]

@@ -23,7 +23,7 @@ _EXACT = decimal.Context(prec=1000, traps=[decimal.Inexact, decimal.InvalidOpera
 
 def _as_json(number: Any) -> Any:
     """The number as JSON returns it."""
-    return Json().decode(str(number).encode())
+    return Json(exact=True).decode(str(number).encode())
 
 
 def _total(a: Any, b: Any, sign: int, is_json: bool) -> Any:
@@ -62,9 +62,16 @@ class Aggregation:
     _finish: Callable[[Expr], Expr] | None = None
     # Replaces this aggregation in a store without a typed serde.
     _in_json: Aggregation | None = None
+    _name: str = ""
+
+    def _describe(self) -> str:
+        return f"{self._name}({self._input()._text})"
+
+    def _input(self) -> Expr:
+        return col() if self._of is None else self._of if isinstance(self._of, Expr) else col(self._of)
 
     def _apply(self, step: _Step, state: Expr) -> Expr:
-        value = col() if self._of is None else self._of if isinstance(self._of, Expr) else col(self._of)
+        value = self._input()
         return when(value._is_none(), state, step(state, value))
 
     def _combine(self, state: Expr, other: Expr) -> Expr:
@@ -72,11 +79,11 @@ class Aggregation:
 
 
 def count(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, 0, lambda n, _: n + 1, lambda n, other: n + other, lambda n, _: n - 1)
+    return Aggregation(of, 0, lambda n, _: n + 1, lambda n, other: n + other, lambda n, _: n - 1, _name="count")
 
 
 def sum(of: str | Expr | None = None) -> Aggregation:
-    return _summing(lambda plus, minus: Aggregation(of, 0, plus, _subtract=minus))
+    return _summing(lambda plus, minus: Aggregation(of, 0, plus, _subtract=minus, _name="sum"))
 
 
 def mean(of: str | Expr | None = None) -> Aggregation:
@@ -89,26 +96,27 @@ def mean(of: str | Expr | None = None) -> Aggregation:
             lambda state, other: lit([plus(state[0], other[0]), state[1] + other[1]]),
             lambda state, value: lit([minus(state[0], value), state[1] - 1]),
             lambda state: when(state[1], state[0] / state[1], None),
+            _name="mean",
         )
     )
 
 
 def min(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, None, lambda least, value: when(least._is_none() | (value < least), value, least))
+    return Aggregation(of, None, lambda low, value: when(low._is_none() | (value < low), value, low), _name="min")
 
 
 def max(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, None, lambda most, value: when(most._is_none() | (value > most), value, most))
+    return Aggregation(of, None, lambda most, value: when(most._is_none() | (value > most), value, most), _name="max")
 
 
 def first(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, None, lambda kept, value: when(kept._is_none(), value, kept))
+    return Aggregation(of, None, lambda kept, value: when(kept._is_none(), value, kept), _name="first")
 
 
 def last(of: str | Expr | None = None) -> Aggregation:
-    return Aggregation(of, None, lambda _, value: value)
+    return Aggregation(of, None, lambda _, value: value, _name="last")
 
 
 def collect(of: str | Expr | None = None) -> Aggregation:
     """A list of the values. It must fit into one record of the changelog."""
-    return Aggregation(of, [], lambda items, value: items + [value], lambda items, other: items + other)
+    return Aggregation(of, [], lambda items, value: items + [value], lambda items, more: items + more, _name="collect")
