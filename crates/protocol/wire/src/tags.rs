@@ -106,7 +106,8 @@ pub const MIRROR_REQUEST_TAG: u32 = 10_140;
 pub const MIRROR_TASK_TAG: u32 = 10_141;
 /// AllocateProducerIdsRequest: a [`MirrorUpdate`](crate::MirrorUpdate).
 pub const MIRROR_UPDATE_TAG: u32 = 10_142;
-/// OffsetCommitValue: empty, and present if a client committed without a leader epoch while the topic was mirrored.
+/// OffsetCommitValue: present if a client committed without a leader epoch while the topic was mirrored. It is the byte
+/// 1 if that client was no member of the group, and otherwise empty.
 pub const LOCAL_COMMIT_TAG: u32 = 10_143;
 /// MirrorReport: empty, and present if the broker raises the mirror's conditions. A mirror in a MirrorResponse: all do.
 pub const MIRROR_CONDITIONS_TAG: u32 = 10_144;
@@ -116,6 +117,10 @@ pub const MIRROR_SKIPPED_TAG: u32 = 10_145;
 
 /// ShareGroupStatePartitionMetadataValue: the start offsets that a restore or a mirror has carried here.
 pub const CARRIED_OFFSETS_TAG: u32 = 10_160;
+
+/// A partition in ListOffsetsRequest: empty. In the response, for a diskless topic: the last stable offset, and the offset
+/// below which all records are in the bucket.
+pub const STORED_END_TAG: u32 = 10_190;
 
 /// ApiVersionsResponse: empty, and identifies Vltava. EnvelopeResponse: the metadata offset that includes the request's
 /// effect. BrokerRegistrationRequest: the broker epoch that it replaces, and a byte that is 1 if the logs are intact.

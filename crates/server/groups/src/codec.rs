@@ -150,6 +150,7 @@ mod tests {
             expire_timestamp,
             topic_id: types::Uuid::ZERO,
             is_local: false,
+            is_reset: false,
             order: 0,
         }
     }

@@ -147,12 +147,7 @@ impl Mirrors {
             entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
             topic.enter(state, entries)
         });
-        // A new leader epoch makes each replica try its truncation again.
-        let rewinding = view.topics_in(TopicState::Rewinding).into_iter().map(|topic| {
-            let epochs = topic.image.partitions.values().map(|it| it.leader_epoch);
-            let highest = epochs.fold(topic.stored.first_local_epoch(), i32::max);
-            topic.update(vec![entry(key::FIRST_LOCAL_EPOCH, highest.saturating_add(1))])
-        });
+        let rewinding = view.topics_in(TopicState::Rewinding).into_iter().map(|it| it.update(vec![it.next_epoch()]));
         updates.chain(rewinding).collect()
     }
 

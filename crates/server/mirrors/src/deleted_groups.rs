@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use metadata::ClusterImage;
 use metadata::image::mirror::{MirroredTopic, TopicState, key, settings_resource};
 use types::{Offset, Str};
-use wire::mirror_task::Group;
 
 use super::gather::task;
 use super::local::{DELETE, GROUPS};
 use super::patterns::Patterns;
+use super::share_groups::{self, DELETE_SHARES, LIST_SHARES};
 use super::source::Source;
 use super::source_groups::{self, SourceGroups};
 use super::sync::same_topics;
@@ -33,9 +33,9 @@ fn group_bits(id: &str) -> i64 {
     hash(id.bytes()) & !PARTITION_BITS
 }
 
-fn fingerprints(groups: &[Group]) -> BTreeMap<Str, BTreeSet<i64>> {
+fn fingerprints(found: &SourceGroups) -> BTreeMap<Str, BTreeSet<i64>> {
     let mut by_topic: BTreeMap<Str, BTreeSet<i64>> = BTreeMap::new();
-    for group in groups {
+    for group in found.groups.iter().chain(&found.shares) {
         for commits in group.commits.chunk_by(|a, b| a.topic == b.topic) {
             let partitions = hash(commits.iter().flat_map(|it| it.partition.to_be_bytes())) & PARTITION_BITS;
             by_topic.entry(commits[0].topic.clone()).or_default().insert(group_bits(&group.group_id) | partitions);
@@ -70,7 +70,7 @@ impl Mirrors {
         copied: &BTreeMap<Key, Offset>,
         found: &mut SourceGroups,
     ) -> Result<()> {
-        let (mut by_topic, mut changed) = (fingerprints(&found.groups), Vec::new());
+        let (mut by_topic, mut changed) = (fingerprints(found), Vec::new());
         let mut missing: BTreeMap<i64, BTreeSet<Str>> = BTreeMap::new();
         for topic in view.topics_in(TopicState::Mirroring) {
             let stored = BTreeSet::from_iter(topic.stored.offsets(key::GROUPS));
@@ -113,18 +113,31 @@ impl Mirrors {
         missing: &BTreeMap<i64, BTreeSet<Str>>,
     ) -> Result<()> {
         let names = view.topics.keys().cloned().collect();
-        for id in self.gather_from_coordinators(view, &task(view, GROUPS, names)).await?.group_ids {
+        let consumers = self.gather_from_coordinators(view, &task(view, GROUPS, names)).await?.group_ids;
+        let mut groups: Vec<_> = consumers.into_iter().map(|id| (id, DELETE)).collect();
+        if view.image.topic(types::SHARE_GROUP_STATE).is_some() {
+            let shares = self.gather_from_coordinators(view, &task(view, LIST_SHARES, Vec::new())).await?.group_ids;
+            groups.extend(shares.into_iter().map(|id| (id, DELETE_SHARES)));
+        }
+        for (id, kind) in groups {
             let Some(topics) = missing.get(&group_bits(&id)).filter(|_| source.settings.selects_group(&id)) else {
                 continue;
             };
             let topics: Vec<Str> = topics.iter().cloned().collect();
-            let read = source_groups::read_one(source, &id, &topics, copied).await;
+            let read = async {
+                if kind == DELETE {
+                    return source_groups::read_one(source, &id, &topics, copied).await;
+                }
+                let group = share_groups::read_one(source, &id, copied).await?;
+                Ok((group, source.metadata(Some(&topics)).await?))
+            };
+            let read = Box::pin(read).await;
             let (group, described) = read.map_err(|error| unavailable(format!("group {id}: {}", error.message)))?;
             // The offsets of a deleted or hidden topic disappear too, but its copy must keep them.
             if same_topics(view, &described).len() < topics.len() {
                 return Err(unavailable(format!("group {id}: the source no longer shows one of its topics")));
             }
-            if let Some(problem) = self.copy_offsets(view, DELETE, &topics, vec![group]).await?.problems.pop() {
+            if let Some(problem) = self.copy_offsets(view, kind, &topics, vec![group]).await?.problems.pop() {
                 return Err(unavailable(problem));
             }
         }

@@ -71,7 +71,8 @@ impl Mirrors {
             if let Some(former) = &former {
                 match self.rewind(view, &mut update, origin, Some(former), &status, truncates) {
                     Ok(_) => {
-                        if update.entries.contains(&entry(key::REMOVES, "all")) {
+                        let removes = update.entries.iter().find(|it| it.name == key::REMOVES);
+                        if removes.and_then(|it| it.value.as_ref()).is_some_and(|it| it.ends_with("all")) {
                             let cause = "compaction or a deletion here has removed copied records";
                             plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
                         }
@@ -167,32 +168,14 @@ impl Mirrors {
             }
             excess += (leader.log_end_offset - end).max(0);
         }
-        let set = replicas::live_config::set_for(&view.image, &ConfigResource::topic(&update.name));
         let options = self.options_of(view, &update.name);
-        let is_diskless = set.get("diskless.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-        let own_configs = view.image.configs_of(&ConfigResource::topic(&update.name));
-        let holds_state = own_configs.is_some_and(|it| metadata::state::StateTopic::of(&update.name, it).is_some());
+        // An earlier version would upload the mirrored batches to WAL objects.
+        if status.lacks_conditions && replicas::live_config::is_enabled(&view.image, &update.name, "diskless.enable") {
+            return Err("it exists here as a diskless topic: upgrade all nodes to this Vltava".to_owned());
+        }
         let removes = match excess {
-            // Such a topic is diskless by default. It stays tiered, and raises a condition after the switch.
-            0 if is_diskless && holds_state => {
-                update.configs.push(super::configs::config("diskless.enable", None));
-                "nothing"
-            }
-            1.. if is_diskless => {
-                return Err(format!(
-                    "it exists here as a diskless topic, and has {excess} records that the source lacks: save them, then {REMEDY}"
-                ));
-            }
-            _ if is_diskless => {
-                return Err(format!("it exists here as a diskless topic: {REMEDY}"));
-            }
             0 => "nothing",
             _ if origin.is_none() => return Err(format!("it exists here with other records: {REMEDY}")),
-            _ if options.remote_storage_enable => {
-                return Err(format!(
-                    "it has {excess} records that the source lacks, and a tiered topic cannot be truncated: save them, then {REMEDY}"
-                ));
-            }
             _ if !truncates && former.is_none_or(|it| it.written > 0) => {
                 let count = former.map_or(excess, |it| it.written);
                 let is_rehearsal = former.is_some_and(|it| rejoin::is_rehearsal(&it.topic.stored));
@@ -204,6 +187,8 @@ impl Mirrors {
             _ if options.cleanup_policy.compact || former.is_some() => "all",
             _ => "tail",
         };
+        let first_step = if options.remote_storage_enable && excess > 0 { key::AFTER_DOWNLOAD } else { "" };
+        let removes = format!("{first_step}{removes}");
         update
             .entries
             .splice(0..0, offset_entries(key::COMMON_ENDS, &ends).into_iter().chain([entry(key::REMOVES, removes)]));

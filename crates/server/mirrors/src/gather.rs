@@ -1,6 +1,6 @@
 //! Sends a task to the brokers of this cluster, and merges their reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use metadata::Refusal;
@@ -12,7 +12,8 @@ use wire::mirrors::Tagged;
 use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{DescribeActivityRequest, MirrorReport, MirrorTask, activity_tags};
 
-use super::local::{NOT_REWOUND, STATUS};
+use super::local::{DOWNLOADED, NOT_REWOUND, STATUS};
+use super::resets::RESETS;
 use super::view::View;
 use super::{Key, Mirrors, Result, invalid, unavailable};
 
@@ -25,6 +26,8 @@ pub(super) struct Gathered {
     pub(super) leaders: BTreeMap<Key, Replica>,
     /// The log end offsets of all replicas; the maximum for one that has yet to rewind.
     pub(super) log_ends: BTreeMap<(NodeId, Key), Offset>,
+    /// The replicas of tiered topics that are ready to truncate.
+    pub(super) downloaded: BTreeSet<(NodeId, Key)>,
     /// The highest end offsets that any broker has seen at the source.
     pub(super) source_ends: BTreeMap<Key, Offset>,
     pub(super) problems: Vec<Str>,
@@ -55,6 +58,7 @@ impl Gathered {
             let key = (replica.topic.clone(), replica.partition);
             let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
             self.log_ends.insert((node, key.clone()), log_end);
+            self.downloaded.extend((replica.error == DOWNLOADED).then(|| (node, key.clone())));
             if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
                 self.leaders.insert(key, replica);
             }
@@ -100,7 +104,7 @@ impl Mirrors {
             if node == self.parts.logs.node {
                 return self.perform(task).await;
             }
-            let timeout = if task.kind == STATUS { STATUS_TIMEOUT } else { TASK_TIMEOUT };
+            let timeout = if task.kind == STATUS || task.kind == RESETS { STATUS_TIMEOUT } else { TASK_TIMEOUT };
             match tasks::timeout(timeout, self.exchange(node, task)).await.unwrap_or(Err(PeerError::TimedOut)) {
                 Ok(Some(report)) if report.error_code == 0 => Ok(report),
                 Ok(Some(report)) => Err(Refusal::new(ErrorCode::from_code(report.error_code), report.error_message)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use metadata::Refusal;
 use metadata::image::mirror::TopicState;
 use observe::Page;
+use replicas::mirror_state::StoreStep;
 use replicas::partition::{AppendError, Mirrored, Partition, Unacknowledged};
 use types::{ErrorCode, NO_OFFSET, Offset, Str};
 use wire::mirror_report::Replica;
@@ -15,7 +16,8 @@ use wire::tags::MIRROR_CONDITIONS_TAG;
 use wire::{MirrorReport, MirrorTask};
 
 use super::discard::DISCARD;
-use super::share_groups::{CARRY, CARRY_FINAL};
+use super::resets::RESETS;
+use super::share_groups::{CARRY, CARRY_FINAL, DELETE_SHARES, LIST_SHARES};
 use super::view::STOPPED;
 use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable, uncopied};
 
@@ -44,6 +46,9 @@ pub(super) const PASS_MARKERS: &str = "pass-markers";
 
 /// The error of a replica that has not completed its part of a failback.
 pub(super) const NOT_REWOUND: &str = "not rewound";
+/// In place of an error: a replica of a tiered topic has done the failback's current step in the object store.
+pub(super) const DOWNLOADED: &str = "downloaded";
+pub(super) const DELETED: &str = "deleted from the store";
 
 /// How long one task waits for disks and followers.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,6 +78,9 @@ impl Mirrors {
             FLUSH | SEAL => report.replicas = self.commit_logs(task, &running, partitions).await?,
             COMMIT | COMMIT_FINAL => report = self.commit_copied(task).await?,
             CARRY | CARRY_FINAL => report = Box::pin(self.carry_share_offsets(task)).await?,
+            LIST_SHARES => report.group_ids = self.share_group_ids()?,
+            DELETE_SHARES => report = Box::pin(self.delete_copied_shares(task)).await?,
+            RESETS => report.notes = self.describe_resets(&task.topics),
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,
             DELETE => report = self.delete_copied(task).await?,
@@ -118,6 +126,8 @@ impl Mirrors {
         }
         if super::rewind::awaits_rewind(partition) {
             replica.error = NOT_REWOUND.into();
+        } else if let Some(step) = super::rewind::finished_store_step(partition) {
+            replica.error = if matches!(step, StoreStep::Download(_)) { DOWNLOADED } else { DELETED }.into();
         }
         replica
     }

@@ -7,7 +7,7 @@ use groups::{Answer, Command, CommitOffsets, CommitPartition, CommitTopic, Delet
 use metadata::ClusterImage;
 use replicas::coordinator_key::partition_of;
 use tasks::BoxFuture;
-use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
+use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Str};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};
 
@@ -25,8 +25,17 @@ const OFFSETS_AT_ONCE: usize = 200;
 const MAX_REFRESH_MS: i64 = 3_600_000;
 
 /// The leader epoch for a client's commit. Without one, the offset of a mirrored topic would look like a copy.
-pub fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch) -> LeaderEpoch {
-    if epoch < 0 && image.read_only_topic(topic).is_some() { CommitPartition::LOCAL } else { epoch.max(NO_EPOCH) }
+pub fn epoch_to_commit(image: &ClusterImage, topic: &str, epoch: LeaderEpoch, is_member: bool) -> LeaderEpoch {
+    match epoch < 0 && image.read_only_topic(topic).is_some() {
+        true if is_member => CommitPartition::LOCAL,
+        true => CommitPartition::RESET,
+        false => epoch.max(NO_EPOCH),
+    }
+}
+
+/// Whether an operator has set the offset since the topic joined the mirror.
+pub(super) fn is_reset(own: &OffsetAndMetadata, rewound_ms: i64) -> bool {
+    own.is_reset && own.commit_timestamp > rewound_ms
 }
 
 /// Whether the record itself shows that a client has committed it since the topic joined the mirror.
@@ -50,11 +59,12 @@ impl LocalGroup {
         is_from_client(own, rewound_ms) || (by_member && own.commit_timestamp > rewound_ms)
     }
 
-    /// A group that has moved here keeps its progress, and a reset. Any other also follows a reset at the source.
+    /// A reset here always stays. A consumer's progress stays once the group has left the source, so a test consumer
+    /// cannot make it skip records. Any other offset also follows a reset at the source.
     fn takes(&self, copied: &Commit, is_active_at_source: bool, refresh_before_ms: i64, rewound_ms: i64) -> bool {
         let key = (copied.topic.clone(), copied.partition);
         let Some(own) = self.offsets.get(&key) else { return true };
-        let has_moved = self.has_committed(own, rewound_ms) && !is_active_at_source;
+        let has_moved = is_reset(own, rewound_ms) || (self.has_committed(own, rewound_ms) && !is_active_at_source);
         let differs = copied.offset != own.offset || copied.metadata != own.metadata;
         // Former members alone do not show that the offset is not a copy, which must follow the source's last commit.
         let is_ahead = copied.offset > own.offset && !is_from_client(own, rewound_ms);
@@ -146,7 +156,7 @@ impl Mirrors {
         Ok(self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect())
     }
 
-    fn rewound_ms(&self, topic: &str) -> i64 {
+    pub(super) fn rewound_ms(&self, topic: &str) -> i64 {
         self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
     }
 
@@ -221,8 +231,13 @@ impl Mirrors {
             let (taken, left): (Vec<_>, Vec<_>) = commits.iter().cloned().partition(|it| {
                 !local.has_members && local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic))
             });
-            let stays_local = |it: &Commit| self.client_offset(&local, it) == Some(it.offset);
-            self.begin_commit(id, &taken, stays_local, &mut pending);
+            let replaced = |it: &Commit| self.client_offset(&local, it).filter(|own| own.offset == it.offset);
+            self.begin_commit(id, &taken, replaced, &mut pending);
+            let stays_reset = |it: &&Commit| {
+                self.client_offset(&local, it).is_some_and(|own| own.is_reset && own.offset != it.offset)
+            };
+            let reset = left.iter().find(stays_reset).filter(|_| *is_active);
+            report.problems.extend(reset.map(|it| super::resets::problem(id, &it.topic)));
             let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
             let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
             let behind = left.iter().find(|it| own(it) < Some(it.offset));
@@ -268,8 +283,8 @@ impl Mirrors {
             });
             let commits: Vec<_> = outside.collect();
             if !local.has_members {
-                let stays_local = |it: &Commit| task.kind != REWIND && self.client_offset(&local, it).is_some();
-                self.begin_commit(&id, &commits, stays_local, &mut pending);
+                let replaced = |it: &Commit| self.client_offset(&local, it).filter(|_| task.kind != REWIND);
+                self.begin_commit(&id, &commits, replaced, &mut pending);
             } else if task.kind == REWIND && !commits.is_empty() {
                 return Err(unavailable(format!(
                     "group {id} has read truncated records: stop its members in this cluster"
@@ -280,16 +295,17 @@ impl Mirrors {
     }
 
     /// The client's offset that this commit replaces. A refresh or a clamp must not turn it into a copy.
-    fn client_offset(&self, group: &LocalGroup, commit: &Commit) -> Option<Offset> {
+    fn client_offset<'g>(&self, group: &'g LocalGroup, commit: &Commit) -> Option<&'g OffsetAndMetadata> {
         let own = group.offsets.get(&(commit.topic.clone(), commit.partition))?;
-        is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own.offset)
+        is_from_client(own, self.rewound_ms(&commit.topic)).then_some(own)
     }
 
-    fn begin_commit(
+    /// A commit that replaces a client's offset keeps its origin.
+    fn begin_commit<'g>(
         &self,
         group_id: &Str,
         commits: &[Commit],
-        stays_local: impl Fn(&Commit) -> bool,
+        replaced: impl Fn(&Commit) -> Option<&'g OffsetAndMetadata>,
         pending: &mut Pending,
     ) {
         let image = self.image();
@@ -298,7 +314,11 @@ impl Mirrors {
                 let partitions = of_topic.iter().map(|it| CommitPartition {
                     partition: it.partition,
                     offset: it.offset,
-                    leader_epoch: if stays_local(it) { CommitPartition::LOCAL } else { NO_EPOCH },
+                    leader_epoch: match replaced(it) {
+                        Some(own) if own.is_reset => CommitPartition::RESET,
+                        Some(_) => CommitPartition::LOCAL,
+                        None => NO_EPOCH,
+                    },
                     metadata: Some(it.metadata.detached()),
                 });
                 let topic = image.topic(&of_topic[0].topic)?;

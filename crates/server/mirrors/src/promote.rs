@@ -13,6 +13,7 @@ use super::describe::{describe, describe_topic, divergence};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
 use super::patterns::Patterns;
+use super::resets::RESETS;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
@@ -70,7 +71,7 @@ impl Mirrors {
         let mut may_respond = true;
         let is_rehearsal = request.action == "rehearse";
         if is_rehearsal {
-            selection.pending(&view).iter().try_for_each(|topic| rejoin::check_rehearsable(&view, topic))?;
+            selection.pending(&view).iter().try_for_each(rejoin::check_rehearsable)?;
         } else {
             response.notes.extend(self.end_rehearsal(&mut view, &selection, request).await?);
         }
@@ -99,6 +100,9 @@ impl Mirrors {
             }
             if !is_planned {
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
+                response
+                    .notes
+                    .extend(self.gather(&view, &task(&view, RESETS, names_of(&selection.pending(&view)))).await.notes);
             }
             response.notes.extend(super::not_carried::notes(&view, &selection.pending(&view), is_planned));
             if request.dry_run || !response.blockers.is_empty() {

@@ -34,16 +34,13 @@ pub fn is_rehearsal(stored: &MirroredTopic) -> bool {
 }
 
 /// Rejects the rehearsal of a topic that could not return.
-pub(super) fn check_rehearsable(view: &View, topic: &LocalTopic) -> Result<()> {
-    let name = &topic.image.name;
-    let reason = if topic.stored.state() != TopicState::Mirroring {
-        topic.stored.state().name()
-    } else if replicas::live_config::is_enabled(&view.image, name, "remote.storage.enable") {
-        "tiered"
-    } else {
+pub(super) fn check_rehearsable(topic: &LocalTopic) -> Result<()> {
+    if topic.stored.state() == TopicState::Mirroring {
         return Ok(());
-    };
-    Err(invalid(format!("topic {name} is {reason}, so it could not rejoin: name the other topics with --topics")))
+    }
+    let name = &topic.image.name;
+    let state = topic.stored.state().name();
+    Err(invalid(format!("topic {name} is {state}, so it could not rejoin: name the other topics with --topics")))
 }
 
 /// Removes the request's topics from the view, so that a plan adds them again. Returns their names.

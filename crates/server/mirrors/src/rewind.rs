@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use replicas::mirror_state::Rewind;
+use replicas::mirror_state::{Rewind, StoreStep};
 use replicas::partition::{Mirrored, Partition};
 use storage::{LogDirectory, StorageError, Truncation};
 use types::{NO_NODE, Offset};
@@ -17,6 +17,13 @@ const SPLIT: &str = "vltava-split-transaction";
 /// Has this replica still to truncate or to save records for the current failback?
 pub(super) fn awaits_rewind(partition: &Partition) -> bool {
     Mirrored::of(partition).with(|state| state.awaits_rewind(partition.number())) == Some(true)
+}
+
+/// The current step in the object store, if this replica has done it or is not tiered.
+pub(super) fn finished_store_step(partition: &Partition) -> Option<StoreStep> {
+    let epoch = partition.leader_epoch();
+    let (step, is_done) = Mirrored::of(partition).with(|state| state.store_step(partition.number(), epoch))??;
+    (is_done || !partition.log().is_tiered()).then_some(step)
 }
 
 /// Truncates for a failback, if one is in progress. Every replica does that by itself, before it takes its role in the

@@ -3,18 +3,18 @@
 //! The mirror's coordinator reads them at the source and limits them to the copied records. Each group's coordinator
 //! compares them with its own and with its last copy, and takes them unless the group has moved to this cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use groups::{CarriedOffsets, ShareCommand};
+use groups::{CarriedOffsets, Command, DeleteGroups, ShareCommand, ShareGroup};
 use replicas::peers::Address;
-use types::{CONSUMER_OFFSETS, ErrorCode, Offset, SHARE_GROUP_STATE, Str};
+use types::{ErrorCode, Offset, SHARE_GROUP_STATE, Str};
 use wire::describe_share_group_offsets_response::Group as Described;
 use wire::mirror_task::{Commit, Group};
 use wire::{DescribeShareGroupOffsetsRequest, MirrorReport, MirrorTask, describe_share_group_offsets_request};
 
 use super::gather::Gathered;
 use super::source::{self, Source};
-use super::source_groups::{GROUP_RIGHT, SourceGroups, commit};
+use super::source_groups::{GROUP_RIGHT, SourceGroups, commit, find_coordinator};
 use super::view::{REWOUND_MS, View, of_topics};
 use super::{Key, Mirrors, Result};
 
@@ -22,6 +22,10 @@ use super::{Key, Mirrors, Result};
 pub(super) const CARRY: &str = "carry-share-offsets";
 /// The same for a promotion. It reports the offsets that are not taken.
 pub(super) const CARRY_FINAL: &str = "carry-share-offsets-final";
+/// The task that lists the share groups.
+pub(super) const LIST_SHARES: &str = "list-share-groups";
+/// The task that deletes the copied start offsets in those of its topics in which the source has none.
+pub(super) const DELETE_SHARES: &str = "delete-share-offsets";
 const GROUPS_AT_ONCE: usize = 50;
 
 /// Adds the start offsets to the share groups that this broker of the source has listed.
@@ -58,7 +62,18 @@ pub(super) async fn read(
     Ok(())
 }
 
+/// Reads one share group from its coordinator. A group that does not exist has no offsets.
+pub(super) async fn read_one(source: &mut Source, id: &Str, ends: &BTreeMap<Key, Offset>) -> Result<Group> {
+    let address = find_coordinator(source, id).await?;
+    let mut found = SourceGroups::default();
+    read(source, &address, vec![Group { group_id: id.clone(), ..Group::default() }], ends, &mut found).await?;
+    found.shares.pop().ok_or_else(|| super::unavailable(found.problems.pop().unwrap_or_default()))
+}
+
 fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<Commit>> {
+    if group.error_code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(Vec::new());
+    }
     source::check(group.error_code, GROUP_RIGHT)?;
     let mut commits = Vec::new();
     for topic in &group.topics {
@@ -72,6 +87,7 @@ fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<
             }
         }
     }
+    commits.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(commits)
 }
 
@@ -81,7 +97,7 @@ fn takes(source: Offset, is_active_at_source: bool, own: Option<Offset>, copied:
         // An offset from before the mirror, or one that `latest` has chosen, may be beyond the backlog.
         None => true,
         Some((own, copied)) if own == copied => source != own,
-        // A consumer or an operator has changed it here. That holds unless the source is still in use.
+        // A consumer has changed it here. That holds unless the source is still in use.
         Some((own, copied)) => (is_active_at_source && source != own) || (source != copied && source >= own),
     }
 }
@@ -110,7 +126,8 @@ impl Mirrors {
             let id = &group.group_id;
             report.group_ids.extend(result.is_ok().then(|| id.clone()));
             match result {
-                Ok(Some(topic)) if task.kind == CARRY_FINAL => report.notes.push(
+                Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
+                Ok(Some((topic, _))) if task.kind == CARRY_FINAL => report.notes.push(
                     format!(
                         "share group {id} has other start offsets in {topic} here than at the source, and keeps them"
                     )
@@ -133,16 +150,70 @@ impl Mirrors {
         Ok(report)
     }
 
-    /// Returns a topic in which the group keeps another offset than the source's.
-    async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Option<Str>, ErrorCode> {
-        let id = &source.group_id;
-        let image = self.image();
-        let coordinators = image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
+    fn local_share_group(&self, id: &Str) -> std::result::Result<ShareGroup, ErrorCode> {
         let mut local = None;
-        self.parts.groups.read(id, coordinators, &mut |ledger, _| {
+        self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, _| {
             local = Some(ledger.share_group(id).cloned().unwrap_or_default());
         });
-        let local = local.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        local.ok_or(ErrorCode::CoordinatorLoadInProgress)
+    }
+
+    pub(super) fn share_group_ids(&self) -> Result<Vec<Str>> {
+        if self.parts.groups.is_loading() {
+            return Err(super::unavailable("waiting for the group coordinators"));
+        }
+        let mut ids = self.group_ids();
+        ids.retain(|id| self.local_share_group(id).is_ok_and(|it| !it.initialized().is_empty()));
+        Ok(ids)
+    }
+
+    /// Otherwise a group that is created again would continue at the old start offsets after a switch.
+    pub(super) async fn delete_copied_shares(&self, task: &MirrorTask) -> Result<MirrorReport> {
+        self.check_current(task)?;
+        let mut report = MirrorReport::default();
+        for group in &task.groups {
+            if let Err(code) = self.delete_copied_share(task, group).await {
+                let problem = format!("cannot delete the offsets of share group {}: {code}", group.group_id);
+                report.problems.push(problem.into());
+            }
+        }
+        Ok(report)
+    }
+
+    /// What a consumer or an operator has changed here stays.
+    async fn delete_copied_share(&self, task: &MirrorTask, source: &Group) -> std::result::Result<(), ErrorCode> {
+        let id = &source.group_id;
+        let local = self.local_share_group(id)?;
+        let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
+        let mut deleted = BTreeSet::new();
+        for name in task.topics.iter().filter(|name| source.commits.iter().all(|it| it.topic != **name)) {
+            let Some(topic_id) = self.image().topic_id(name) else { continue };
+            let generation = self.rewound_ms(name);
+            let copied = |number| local.carried_offset(topic_id, number, generation);
+            let mut own = own_offsets.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(key, it)| (key.1, *it));
+            let is_copy = own.clone().any(|(number, _)| copied(number).is_some())
+                && own.all(|(number, offset)| {
+                    offset <= copied(number).unwrap_or(0) && !local.was_reset(topic_id, number, generation)
+                });
+            deleted.extend(is_copy.then_some(topic_id));
+        }
+        if deleted.is_empty() || !local.members.is_empty() {
+            return Ok(());
+        }
+        self.check_current(task).map_err(|error| error.code)?;
+        tracing::info!(group = %id, "deleting start offsets that the mirror's source does not have");
+        self.change_share_group(id, ShareCommand::DeleteOffsets(Some(deleted))).await?;
+        // The coordinator rejects this while the group has state in other topics.
+        let command = Command::DeleteGroups(DeleteGroups { group_ids: vec![id.detached()] });
+        self.parts.groups.submit(id, self.offsets_partitions(), command)?.await;
+        Ok(())
+    }
+
+    /// Returns a topic in which the group keeps another offset than the source's, and whether a reset is the reason.
+    async fn carry(&self, task: &MirrorTask, source: &Group) -> std::result::Result<Option<(Str, bool)>, ErrorCode> {
+        let id = &source.group_id;
+        let image = self.image();
+        let local = self.local_share_group(id)?;
         let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
         let mut taken = CarriedOffsets::new();
         let mut kept = None;
@@ -157,12 +228,13 @@ impl Mirrors {
             let is_due = local.members.is_empty()
                 || (copied.is_none() && own != Some(it.offset))
                 || (task.kind == CARRY_FINAL && own < Some(it.offset));
-            if is_due && takes(it.offset, source.is_active, own, copied) {
+            let was_reset = local.was_reset(topic_id, it.partition, generation);
+            if is_due && !was_reset && takes(it.offset, source.is_active, own, copied) {
                 let topic = taken.entry(topic_id).or_default();
                 topic.generation = generation;
                 topic.offsets.insert(it.partition, it.offset);
-            } else if own != Some(it.offset) {
-                kept = Some(it.topic.clone());
+            } else if own != Some(it.offset) && (was_reset || kept.is_none()) {
+                kept = Some((it.topic.clone(), was_reset));
             }
         }
         if taken.is_empty() {
@@ -184,7 +256,7 @@ mod tests {
         assert!(takes(20, false, Some(10), Some(10)) && takes(0, false, Some(10), Some(10)));
         assert!(!takes(10, true, Some(10), Some(10)), "nothing has changed");
         assert!(!takes(10, false, Some(50), Some(10)), "the group has consumed here");
-        assert!(!takes(10, false, Some(0), Some(10)), "an operator has reset it here");
+        assert!(!takes(10, false, Some(0), Some(10)), "a reset that an earlier version has not marked");
         assert!(takes(10, true, Some(50), Some(10)), "a test consumer here must not drop the source's backlog");
         assert!(takes(60, false, Some(50), Some(10)));
     }

@@ -1,21 +1,22 @@
 //! The coordinator completes the two transitions that need other brokers. Neither needs the source.
 //!
 //! - Stopping to stopped: every leader has sealed its log, and no group is beyond the mirrored records.
-//! - Rewinding to mirroring: every replica has truncated, and no group is beyond the common records.
+//! - Rewinding to mirroring: every replica has truncated, and no group is beyond the common records. A tiered topic has
+//!   a step in the object store before and after that (`object_storage::tier::rewind`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::mirror::{TopicState, key};
-use types::{Backoff, Offset, Str};
+use types::{Backoff, NodeId, Offset, Str};
 use wire::mirror_task::Range;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::discard::REHEARSAL_MS;
 use super::gather::{Gathered, task};
-use super::local::{CLAMP, PASS_MARKERS, REWIND, SEAL, STATUS};
+use super::local::{CLAMP, DELETED, PASS_MARKERS, REWIND, SEAL, STATUS};
 use super::rejoin::REHEARSAL;
-use super::view::{LocalTopic, REWOUND_MS, entry, names_of, of_topics, offset_entries};
+use super::view::{LocalTopic, REWOUND_MS, View, entry, names_of, of_topics, offset_entries};
 use super::{Key, Mirrors, Result, Running};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
@@ -54,8 +55,16 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     }
     let reports = mirrors.gather(&view, &task(&view, if is_stop { SEAL } else { STATUS }, names_of(&topics))).await;
     let (mut updates, mut ranges, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ready = Vec::new();
     for topic in &topics {
-        match if is_stop { sealed(topic, &reports) } else { rewound(topic, &reports, mirrors.now_ms()) } {
+        if !is_stop && let Some(removes) = topic.stored.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
+            match check_downloaded(topic, &reports) {
+                Ok(()) => ready.push(topic.update(vec![entry(key::REMOVES, removes), topic.next_epoch()])),
+                Err(reason) => waiting.push(reason.into()),
+            }
+            continue;
+        }
+        match if is_stop { sealed(topic, &reports) } else { rewound(&view, topic, &reports, mirrors.now_ms()) } {
             Ok((update, valid)) => {
                 updates.push(update);
                 ranges.extend(valid);
@@ -65,6 +74,9 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
     }
     if !waiting.is_empty() {
         waiting.splice(0..0, reports.errors.iter().map(|it| it.message.clone()));
+    }
+    if !ready.is_empty() {
+        mirrors.update(&mut view, of_topics(ready)).await?;
     }
     if !updates.is_empty() {
         let count = updates.len();
@@ -120,14 +132,41 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
     Ok((topic.enter(TopicState::Stopped, entries), ranges))
 }
 
-fn rewound(topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
+fn check_downloaded(topic: &LocalTopic, reports: &Gathered) -> std::result::Result<(), String> {
+    // A partition that only the source had is empty here.
+    let count = topic.stored.offsets(key::COMMON_ENDS).len();
+    for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()).take(count) {
+        for node in &registration.replicas {
+            let replica = (*node, key.clone());
+            if !reports.log_ends.contains_key(&replica) {
+                return Err(absent(&key, *node));
+            } else if !reports.downloaded.contains(&replica) {
+                return Err(format!(
+                    "broker {node} has not downloaded the end of {}-{} from the object store: run `vltava cluster \
+                     conditions`, and upgrade all nodes to this Vltava",
+                    key.0, key.1
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn absent((topic, number): &Key, node: NodeId) -> String {
+    format!("{topic}-{number} waits for broker {node}: start it, or reassign its replica")
+}
+
+fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
+    let is_tiered = ["remote.storage.enable", "diskless.enable"]
+        .iter()
+        .any(|name| replicas::live_config::is_enabled(&view.image, &topic.image.name, name));
     let (ends, removes, mut ranges) =
         (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
         let (name, common_end) = (format!("{}-{}", key.0, key.1), ends.get(key.1 as usize).copied().unwrap_or(0));
         for node in &registration.replicas {
             match reports.log_ends.get(&(*node, key.clone())) {
-                None => return Err(format!("{name} waits for broker {node}: start it, or reassign its replica")),
+                None => return Err(absent(&key, *node)),
                 Some(end) if *end <= if removes == "all" { 0 } else { common_end } => {}
                 Some(_) if removes == "nothing" && *node == registration.leader => {
                     let reason = "a producer wrote to the topic while it was added to the mirror: keep the records with \
@@ -136,6 +175,12 @@ fn rewound(topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
                 }
                 Some(_) => return Err(format!("broker {node} has not saved and truncated {name}: see its log")),
             }
+        }
+        let is_in_store = is_tiered && removes != "nothing" && (key.1 as usize) < ends.len();
+        if is_in_store && reports.leaders.get(&key).is_none_or(|it| it.error != DELETED) {
+            return Err(format!(
+                "the object store still has truncated records of {name}: run `vltava cluster conditions`"
+            ));
         }
         ranges.push(range(key, 0, common_end));
     }

@@ -10,11 +10,13 @@ use tokio::time::Instant;
 use types::{Backoff, ErrorCode, Offset, Str};
 use wire::MirrorReport;
 use wire::mirror_report::SourceEnd;
+use wire::mirror_task::Group;
 use wire::mirror_update::Topic as TopicUpdate;
 
 use super::copy::check_identity;
 use super::describe::divergence;
 use super::gather::{Gathered, task};
+use super::held_offsets::{Waiting, state_topics};
 use super::local::{CLAMP, COMMIT, STATUS};
 use super::source::{self, Source, SourceTopics};
 use super::view::{ACTIVE, LocalTopic, STOPPED, View, entry, of_topics, offset_entries};
@@ -51,6 +53,8 @@ pub(super) struct Status {
     /// When all group offsets were last copied, and the number of groups.
     synced: Option<(Instant, usize)>,
     pub(super) source_ends: BTreeMap<Key, Offset>,
+    held_groups: Waiting,
+    held_shares: Waiting,
     /// The group offsets of some partitions were not copied.
     omits_partitions: bool,
 }
@@ -189,6 +193,8 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     let compared =
         status.leaders.iter().filter(|(key, it)| is_copied(key) && it.source_end_offset >= 0 && it.error.is_empty());
     let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    let all_keys = view.topics.values().flat_map(LocalTopic::keys).filter(is_copied);
+    let unlimited: BTreeMap<Key, Offset> = all_keys.map(|key| (key, Offset::MAX)).collect();
     running.sync.lock().omits_partitions =
         view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
     let mut problems = Vec::new();
@@ -196,7 +202,11 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         problems = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
         mirrors.store_uncopied(&mut view, &topics, &problems).await?;
     }
-    let mut found = source_groups::read(source, &copied, false).await;
+    let mut found = source_groups::read(source, &unlimited, false).await;
+    for group in found.groups.iter_mut().chain(&mut found.shares).filter(|it| !is_held(&view, it)) {
+        limit(group, &copied);
+    }
+    found.groups.retain(|it| !it.commits.is_empty());
     if found.problems.is_empty() {
         let unmatched = source.settings.unmatched_groups(&found.listed);
         mirrors.store_unmatched(&mut view, "groups.include", &unmatched).await?;
@@ -206,13 +216,48 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
         result => problems.extend(result.err().map(|error| Problem::new(About::Other, error))),
     }
-    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], found.groups.clone()).await?.problems);
+    let mut reached = <(Arc<_>, Gathered)>::default();
+    if found.groups.iter().chain(&found.shares).any(|it| is_held(&view, it)) {
+        let mut ends = source.end_offsets(&same_topics(&view, &topics)).await;
+        ends.retain(|key, _| unlimited.contains_key(key));
+        reached = (Arc::new(ends), mirrors.status(&view).await);
+    }
+    let groups = release(&mut running.sync.lock().held_groups, &view, &found.groups, &reached);
+    found.shares = release(&mut running.sync.lock().held_shares, &view, &found.shares, &reached);
+    found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], groups).await?.problems);
     found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {
-        running.sync.lock().synced = Some((tasks::now(), count));
+        let mut status = running.sync.lock();
+        let oldest = status.held_groups.since().into_iter().chain(status.held_shares.since()).min();
+        status.synced = Some((oldest.unwrap_or_else(tasks::now), count));
     }
     problems.extend(found.problems.into_iter().map(|text| group_problem(text, &found.listed)));
     Ok(problems)
+}
+
+fn is_held(view: &View, group: &Group) -> bool {
+    !state_topics(view, &group.group_id).is_empty()
+}
+
+/// The groups with the offsets that can be committed now. A group that waits has none.
+fn release(
+    waiting: &mut Waiting,
+    view: &View,
+    groups: &[Group],
+    reached: &(Arc<BTreeMap<Key, Offset>>, Gathered),
+) -> Vec<Group> {
+    let (held, mut others): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(|it| is_held(view, it));
+    others.extend(waiting.release(view, held, reached));
+    others
+}
+
+/// Lowers a group's offsets to the copied records, and drops those of other partitions.
+fn limit(group: &mut Group, copied: &BTreeMap<Key, Offset>) {
+    group.commits.retain_mut(|it| {
+        let Some(end) = copied.get(&(it.topic.clone(), it.partition)) else { return false };
+        it.offset = it.offset.min(*end);
+        true
+    });
 }
 
 /// Brokers report these problems as text, in which a group's id follows the word "group".

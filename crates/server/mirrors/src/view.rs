@@ -84,6 +84,12 @@ impl LocalTopic {
         self.update(entries)
     }
 
+    /// Starts a new leader epoch, in which each replica tries its truncation.
+    pub(super) fn next_epoch(&self) -> Entry {
+        let epochs = self.image.partitions.values().map(|it| it.leader_epoch);
+        entry(key::FIRST_LOCAL_EPOCH, epochs.fold(self.stored.first_local_epoch(), i32::max).saturating_add(1))
+    }
+
     pub(super) fn fail(&self, reason: &str, now_ms: i64) -> TopicUpdate {
         self.enter(TopicState::Failed, vec![entry(key::ERROR, reason), entry(FAILED_MS, now_ms)])
     }

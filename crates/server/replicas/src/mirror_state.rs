@@ -31,6 +31,8 @@ enum Phase {
         topic: MirroredTopic,
         /// This process has saved and truncated all that the failback requires.
         is_rewound: bool,
+        /// What this process has last done in the object store for the failback, and in which leader epoch.
+        finished: Option<(StoreStep, LeaderEpoch)>,
     },
     /// The leader appends the source's batches.
     Mirroring {
@@ -66,6 +68,27 @@ pub struct Rewind {
     pub target: Offset,
 }
 
+impl Rewind {
+    fn of(topic: &MirroredTopic, removes: &str, partition: i32) -> Option<Rewind> {
+        let common_end = offset_in(topic, key::COMMON_ENDS, partition).filter(|end| *end >= 0)?;
+        let target = match removes {
+            "tail" => common_end,
+            "all" => 0,
+            _ => return None,
+        };
+        Some(Rewind { common_end, target })
+    }
+}
+
+/// What the failback of a tiered topic needs from the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreStep {
+    /// Before the truncation, every replica downloads the records that it must save or keep.
+    Download(Rewind),
+    /// After it, the leader removes the records from this offset on from the store.
+    Delete(Offset),
+}
+
 impl MirrorState {
     /// Applies the topic's state in the metadata. Progress carries over only within one phase.
     pub fn set_topic(&mut self, topic: Option<MirroredTopic>) {
@@ -74,8 +97,10 @@ impl MirrorState {
             return;
         };
         self.phase = match (topic.state(), &self.phase) {
-            (TopicState::Rewinding, &Phase::Rewinding { is_rewound, .. }) => Phase::Rewinding { topic, is_rewound },
-            (TopicState::Rewinding, _) => Phase::Rewinding { topic, is_rewound: false },
+            (TopicState::Rewinding, &Phase::Rewinding { is_rewound, finished, .. }) => {
+                Phase::Rewinding { topic, is_rewound, finished }
+            }
+            (TopicState::Rewinding, _) => Phase::Rewinding { topic, is_rewound: false, finished: None },
             (TopicState::Mirroring, &Phase::Mirroring { compactable_end, source_start, .. }) => {
                 Phase::Mirroring { topic, compactable_end, source_start }
             }
@@ -166,17 +191,31 @@ impl MirrorState {
         }
     }
 
-    /// What the current failback truncates in this partition, if anything.
+    /// What the current failback truncates in this partition now, if anything.
     pub fn rewind(&self, partition: i32) -> Option<Rewind> {
         let Phase::Rewinding { topic, .. } = &self.phase else { return None };
-        let common_end = offset_in(topic, key::COMMON_ENDS, partition).filter(|end| *end >= 0)?;
-        let target = match topic.text(key::REMOVES) {
-            "tail" => common_end,
-            "all" => 0,
-            _ => return None,
+        Rewind::of(topic, topic.text(key::REMOVES), partition)
+    }
+
+    /// Is a failback going to truncate, or has it just done so? The other work of tiered storage then pauses.
+    pub fn truncates(&self) -> bool {
+        matches!(&self.phase, Phase::Rewinding { topic, .. } if topic.text(key::REMOVES) != "nothing")
+    }
+
+    /// The step that the failback of a tiered topic is at, and whether it was done in this leader epoch.
+    pub fn store_step(&self, partition: i32, epoch: LeaderEpoch) -> Option<(StoreStep, bool)> {
+        let Phase::Rewinding { topic, is_rewound, finished } = &self.phase else { return None };
+        let step = match topic.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
+            Some(removes) => StoreStep::Download(Rewind::of(topic, removes, partition)?),
+            None => StoreStep::Delete(self.rewind(partition).filter(|_| *is_rewound)?.target),
         };
-        debug_assert!(target <= common_end);
-        Some(Rewind { common_end, target })
+        Some((step, *finished == Some((step, epoch))))
+    }
+
+    pub fn finish_store_step(&mut self, step: StoreStep, epoch: LeaderEpoch) {
+        if let Phase::Rewinding { finished, .. } = &mut self.phase {
+            *finished = Some((step, epoch));
+        }
     }
 
     /// A log that is short enough may still have a split transaction to save.

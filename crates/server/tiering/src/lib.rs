@@ -10,6 +10,7 @@
 mod catalog;
 mod chain;
 mod chunks;
+mod cut;
 pub mod diskless;
 mod events;
 mod manifest;
@@ -24,6 +25,7 @@ pub mod wal;
 pub use catalog::{Catalog, PartitionCatalog, State};
 pub use chain::{Chain, Piece, history_of};
 pub use chunks::{CHUNK_BYTES, ChunkChecksums, Chunks};
+pub use cut::Cut;
 pub use events::{Author, Event};
 pub use manifest::{MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest, Sections};
 pub use owner::{Lineage, Owner};

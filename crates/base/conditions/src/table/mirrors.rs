@@ -6,7 +6,7 @@ use crate::Kind;
 const CORRECT_OR_RUN: &str = "correct the cause, or run `vltava mirrors {verb} {mirror} {flags...}` to {effect}";
 
 kinds! {
-    /// The copy of a [mirrored topic](../how-to/mirrors.md#states-and-faults) would be wrong if it continued.
+    /// The copy of a [mirrored topic](mirrors.md#states-and-faults) would be wrong if it continued.
     MIRROR_FAILED = Kind::error("mirror-failed")
         .problem("mirror {mirror} has stopped copying topics")
         .remedy("keep the copy and make it writable with `vltava mirrors failover {mirror} --topics {pattern}`, or \
@@ -67,7 +67,7 @@ kinds! {
         .remedy("stop the source's producers, recover the records, and run `vltava mirrors dismiss {mirror} --topics \
              {pattern}`");
 
-    /// The source has [deleted records](../how-to/mirrors.md#deleted-records) before they were copied. The copy continues after
+    /// The source has [deleted records](mirrors.md#deleted-records) before they were copied. The copy continues after
     /// them.
     MIRROR_RECORDS_SKIPPED = Kind::warning("mirror-records-skipped")
         .problem("mirror {mirror} has skipped records of {topic}")

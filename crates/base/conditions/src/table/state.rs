@@ -7,7 +7,7 @@ kinds! {
     STATE_NOT_BACKED_UP = Kind::warning("state-not-backed-up")
         .problem("a restore would lose records of a topic that holds state")
         .remedy(
-            "run `vltava configs alter --topic {topic} --set diskless.enable=true --set vltava.diskless.direct={direct}`, \
+            "run `vltava configs alter --topic {topic} --set diskless.enable=true --set vltava.diskless.direct=always`, \
              or accept the loss by setting diskless.enable=false",
         );
 

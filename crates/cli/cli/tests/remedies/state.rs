@@ -7,7 +7,8 @@ use testkit::{BrokerProcess, eventually, free_port};
 use super::{LOOK_INTERVAL, Operator, VLTAVA, start_node};
 
 const OTHER_CLUSTER_ID: &str = "dGhlLW90aGVyLWNsdXN0ZQ";
-const CHANGELOG: &str = "vltava topics create app-counts-changelog --config cleanup.policy=compact";
+const CHANGELOG: &str =
+    "vltava topics create app-counts-changelog --config cleanup.policy=compact --config remote.storage.enable=true";
 
 /// A node with its Schema Registry.
 struct Site {
@@ -105,7 +106,7 @@ async fn queue_and_schemas_continue_after_a_restore() {
     let condition = site.shell.wait_for("state-not-backed-up").await;
     assert_eq!(site.shell.conditions("state-not-backed-up").map(|all| all.len()), Some(1));
     let dry_run = format!("vltava restore {url} --dry-run");
-    site.until(&dry_run, |it| it.contains("not carried: the records of app-counts-changelog")).await;
+    site.until(&dry_run, |it| it.contains("not carried: the newest records of app-counts-changelog")).await;
     site.shell.run_command(&condition);
     site.shell.wait_until_cleared("state-not-backed-up").await;
 
@@ -198,4 +199,46 @@ async fn failover_names_a_share_group_whose_offsets_cannot_be_copied() {
     target.until("vltava mirrors failover old --dry-run 2>&1", |it| it.contains(note)).await;
     source.node.kill();
     assert!(target.shell.run("vltava mirrors failover old 2>&1").contains(note));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resets_here_stay_while_the_groups_continue_at_the_source() {
+    let (source, target) = tokio::join!(Site::first(&[]), Site::second(&[]));
+    source.fill_queue("").await;
+    source.shell.run("vltava consume jobs --group readers --from earliest --count 2");
+    target.mirror("old", &source, "");
+    target.until_queue_starts_at(2).await;
+    let reads_from = |offset: &'static str| {
+        move |text: &str| Vec::from_iter(text.split_whitespace()).windows(3).any(|it| it == ["jobs", "0", offset])
+    };
+    target.until("vltava groups describe readers", reads_from("2")).await;
+    for group in ["workers --share", "readers"] {
+        target
+            .until(&format!("vltava groups reset-offsets {group} --topic jobs --to-offset 1 --execute"), |_| true)
+            .await;
+    }
+
+    let members = ["--share --group workers", "--group readers"].map(|flags| {
+        let mut command = tokio::process::Command::new(VLTAVA);
+        command.args(format!("consume jobs --follow {flags} --bootstrap-server {}", source.node.address()).split(' '));
+        command.stdout(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap()
+    });
+    let names_both =
+        |text: &str| ["workers", "readers"].iter().all(|it| text.contains(&format!("{it} was reset here")));
+    target.until("vltava mirrors describe old 2>&1; true", names_both).await;
+    drop(members);
+    assert!(names_both(&target.shell.run("vltava mirrors failover old 2>&1")));
+    target.until_queue_starts_at(1).await;
+    assert!(reads_from("1")(&target.shell.run("vltava groups describe readers")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_of_a_share_group_is_deleted_with_the_original_and_not_before() {
+    let (source, target) = tokio::join!(Site::first(&[]), Site::second(&[]));
+    source.fill_queue("").await;
+    target.mirror("old", &source, "");
+    target.until_queue_starts_at(2).await;
+    assert!(!target.shell.try_run("vltava groups delete workers").status.success());
+    source.until("vltava groups delete workers", |_| true).await;
+    target.until("vltava groups list", |it| !it.contains("workers")).await;
 }

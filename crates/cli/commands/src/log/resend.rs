@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use batch::{BatchView, EndTransactionMarker, Header, Record, Records};
 use bytes::Bytes;
 use clap::Args;
+use metadata::state::StateTopic;
 use runtime::Disk;
 use serde_json::json;
 use storage::inspect::{BatchFile, FileKind, Found};
@@ -297,6 +298,13 @@ impl Resend {
             let rest = copies.iter().find(|it| copy.is_continued_by(it));
             let mut counts = Counts::default();
             let path = copy.path.display().to_string();
+            if self.topic.is_none() && is_written_again(&admin, &copy.topic).await {
+                terminal::warn(&format!(
+                    "{path} is left out, because its application writes these records again when it processes its \
+                     input; --topic sends them to another topic"
+                ));
+                continue;
+            }
             if let Err(error) = self.send(&admin, &producer, copy, rest, &mut counts).await {
                 report.refuse("copy", &path, error);
                 continue;
@@ -377,6 +385,14 @@ async fn produce(
         .send(ProducerRecord { topic, partition, timestamp_ms, key, value, headers: &headers })
         .await
         .map_err(Failure::new)
+}
+
+/// Streams would count a repartitioned record twice, and a dead letter could refer to the offset of another record.
+async fn is_written_again(admin: &Admin, topic: &str) -> bool {
+    let described = admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+    let entries = described.into_values().flatten().flatten();
+    let configs = entries.filter_map(|it| Some((it.name.into(), it.value?.into()))).collect();
+    matches!(StateTopic::of(topic, &configs), Some(StateTopic::Repartition | StateTopic::DeadLetters))
 }
 
 async fn check_not_compacted(admin: &Admin, topic: &str) -> Result<(), Failure> {

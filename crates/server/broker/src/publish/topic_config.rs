@@ -76,6 +76,8 @@ impl TopicConfig {
         let mut remote = config::RemoteOptions::resolve(&set, |name| layers.value(name));
         // A rehearsed restore uploads nothing, so its high watermarks must not wait for uploads.
         remote.diskless = remote.diskless && !image.store_claim().is_some_and(|it| it.is_read_only);
+        // WAL sections need this cluster's leader epochs, so a mirrored topic is only tiered until its switch.
+        remote.diskless = remote.diskless && image.read_only_topic(topic).is_none();
         TopicConfig {
             options: Arc::new(options_of_log),
             rules: Arc::new(rules(&options)),

@@ -74,6 +74,8 @@ pub struct CommitPartition {
 impl CommitPartition {
     /// As the leader epoch, this is stored as -1 and sets [`OffsetAndMetadata::is_local`].
     pub const LOCAL: LeaderEpoch = LeaderEpoch::MIN;
+    /// The same, and it sets [`OffsetAndMetadata::is_reset`].
+    pub const RESET: LeaderEpoch = LeaderEpoch::MIN + 1;
 }
 
 /// What became of the offsets of one topic.
@@ -259,7 +261,8 @@ impl Turn<'_> {
                 None => command.retention_ms.map(|retention_ms| now_ms.saturating_add(retention_ms)),
             },
             topic_id: topic.topic_id,
-            is_local: partition.leader_epoch == CommitPartition::LOCAL,
+            is_local: matches!(partition.leader_epoch, CommitPartition::LOCAL | CommitPartition::RESET),
+            is_reset: partition.leader_epoch == CommitPartition::RESET,
             order: 0,
         };
         match command.transaction {

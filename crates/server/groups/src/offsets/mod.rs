@@ -43,12 +43,15 @@ pub struct OffsetAndMetadata {
     pub topic_id: Uuid,
     /// A client committed it without a leader epoch while the topic was mirrored. Not stored with an expiry time.
     pub is_local: bool,
+    /// That client was no member of the group, so the commit counts as an operator's reset.
+    pub is_reset: bool,
     /// The place of its record among those applied: the later of two wins.
     pub(crate) order: u64,
 }
 
 impl OffsetAndMetadata {
     pub(crate) fn from_value(value: &OffsetCommitValue, order: u64) -> OffsetAndMetadata {
+        let local = value.unknown_tags.as_slice().iter().find(|(tag, _)| *tag == LOCAL_COMMIT_TAG);
         OffsetAndMetadata {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -56,7 +59,8 @@ impl OffsetAndMetadata {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: Some(value.expire_timestamp).filter(|&at| at >= 0),
             topic_id: value.topic_id,
-            is_local: value.unknown_tags.as_slice().iter().any(|(tag, _)| *tag == LOCAL_COMMIT_TAG),
+            is_local: local.is_some(),
+            is_reset: local.is_some_and(|(_, bytes)| !bytes.is_empty()),
             order,
         }
     }
@@ -73,7 +77,9 @@ impl OffsetAndMetadata {
         };
         // An expiry time needs version 1, which has no tagged fields.
         if self.is_local && self.expire_timestamp.is_none() {
-            value.unknown_tags.push(LOCAL_COMMIT_TAG, bytes::Bytes::new());
+            value
+                .unknown_tags
+                .push(LOCAL_COMMIT_TAG, bytes::Bytes::from_static(if self.is_reset { &[1] } else { &[] }));
         }
         value
     }

@@ -21,6 +21,8 @@ use crate::{GroupCoordinator, GroupRecord};
 /// The encoded size of a topic without its partitions, and of a partition.
 const TOPIC_BYTES: usize = 28;
 const PARTITION_BYTES: usize = 12;
+/// The stored form of offset 0 after a reset.
+const RESET: Offset = -2;
 
 /// The carried start offsets of a share group, by topic id.
 pub type CarriedOffsets = BTreeMap<Uuid, CarriedTopic>;
@@ -30,8 +32,13 @@ pub type CarriedOffsets = BTreeMap<Uuid, CarriedTopic>;
 pub struct CarriedTopic {
     /// Changes when the topic joins a mirror again. The offsets of another generation are then dropped.
     pub generation: i64,
-    /// By partition.
+    /// By partition. After an operator's reset, the offset is stored as -2 minus its value.
     pub offsets: BTreeMap<i32, Offset>,
+}
+
+/// The carried offset, whether or not it is marked as reset.
+fn unmarked(stored: Offset) -> Offset {
+    if stored < NO_OFFSET { RESET - stored } else { stored }
 }
 
 impl StateTopics {
@@ -55,7 +62,15 @@ impl StateTopics {
     /// The start offset for a partition without state. In a carried topic, the group may have had a position that did
     /// not arrive, so `share.auto.offset.reset=latest` could skip records.
     pub(super) fn first_offset(&self, id: Uuid, partition: i32) -> Offset {
-        self.carried.get(&id).map_or(NO_OFFSET, |topic| topic.offsets.get(&partition).copied().unwrap_or(0))
+        self.carried.get(&id).map_or(NO_OFFSET, |topic| topic.offsets.get(&partition).copied().map_or(0, unmarked))
+    }
+
+    /// Records an operator's reset in a carried topic, which a mirror must not undo.
+    pub(super) fn mark_reset(&mut self, id: Uuid, partition: i32) {
+        if let Some(topic) = self.carried.get_mut(&id) {
+            let stored = topic.offsets.entry(partition).or_default();
+            *stored = RESET - unmarked(*stored).max(0);
+        }
     }
 
     /// The partitions of carried topics that the share coordinators do not have yet.
@@ -68,6 +83,15 @@ impl StateTopics {
 impl ShareGroup {
     /// The start offset that was last carried here in this generation.
     pub fn carried_offset(&self, id: Uuid, partition: i32, generation: i64) -> Option<Offset> {
+        self.stored_offset(id, partition, generation).map(unmarked)
+    }
+
+    /// Has an operator set the start offset since it was carried here?
+    pub fn was_reset(&self, id: Uuid, partition: i32, generation: i64) -> bool {
+        self.stored_offset(id, partition, generation).is_some_and(|it| it <= RESET)
+    }
+
+    fn stored_offset(&self, id: Uuid, partition: i32, generation: i64) -> Option<Offset> {
         self.topics.carried.get(&id).filter(|topic| topic.generation == generation)?.offsets.get(&partition).copied()
     }
 
@@ -91,6 +115,11 @@ impl ShareGroup {
 }
 
 impl ShareRecord {
+    /// The group that it belongs to.
+    pub fn group_id(&self) -> &Str {
+        &self.group
+    }
+
     /// Lowers the start offsets of a backup to the ends of the restored partitions. Those without an end are removed.
     pub fn limit_offsets(&mut self, end_of: impl Fn(Uuid, i32) -> Option<Offset>) {
         let Entry::Topics(Some(old)) = &mut self.entry else { return };

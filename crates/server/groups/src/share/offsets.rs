@@ -28,6 +28,7 @@ impl Turn<'_> {
         }
         // The new state epoch fences leaders that still have the old state.
         draft.bump_epoch(&self.soft.topics);
+        draft.change_topics(|state| offsets.keys().for_each(|&(id, number)| state.mark_reset(id, number)));
         self.order_initialization(draft, offsets, Some(ticket))
     }
 

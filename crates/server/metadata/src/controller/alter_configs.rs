@@ -11,7 +11,6 @@ use types::{ErrorCode, NodeId, Str};
 
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use crate::Refusal;
-use crate::image::mirror::{TopicState, key, topic_resource};
 use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType, size};
 use crate::state::StateTopic;
 
@@ -143,7 +142,7 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The configs that put a topic with a service's state into the backup. A mirrored topic cannot be diskless.
+/// The configs that put a topic with a service's state into the backup. A mirrored topic is only tiered until its switch.
 pub(super) fn backup_configs(
     draft: &Draft<'_>,
     resource: &ConfigResource,
@@ -153,11 +152,7 @@ pub(super) fn backup_configs(
     if resource.kind != ResourceType::TOPIC || !draft.options().configs.has_backup() {
         return Vec::new();
     }
-    // A mirror stores this state before it creates the topic.
-    match draft.image().config(&topic_resource(&resource.name), key::STATE) {
-        Some(state) if *state != TopicState::Stopped.name() => Vec::new(),
-        _ => StateTopic::backup_configs(&resource.name, present, configs),
-    }
+    StateTopic::backup_configs(&resource.name, present, configs)
 }
 
 /// Forgets the eligible leader replicas of a topic, or of all topics. A partition that nobody leads and whose in-sync set is
@@ -211,10 +206,6 @@ fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) ->
 
 fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value: Option<&Str>) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
-    let is_enabled = value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    if resource.kind == ResourceType::TOPIC && *name == "diskless.enable" && is_enabled {
-        super::mirrors::check_not_mirrored(draft, &resource.name, "it cannot be diskless")?;
-    }
     let of_brokers = resource.kind == ResourceType::BROKER;
     if of_brokers && *name == MIN_IN_SYNC_REPLICAS && draft.keeps_eligible_replicas() {
         if !resource.name.is_empty() {

@@ -41,6 +41,8 @@ pub mod key {
     pub const LAG_MS: &str = "lag.ms";
     /// What a rewind may remove: `nothing`, `tail` or `all`.
     pub const REMOVES: &str = "removes";
+    /// Precedes the value of [`REMOVES`] until the replicas of a tiered topic have those records on their disks.
+    pub const AFTER_DOWNLOAD: &str = "after-download:";
     /// By partition: where the records end that both clusters have.
     pub const COMMON_ENDS: &str = "common.ends";
     /// By partition: the source's end offset, as far as it was known at the switch.

@@ -150,6 +150,11 @@ impl ClusterImage {
         self.topic_ids.keys()
     }
 
+    /// The same, from this name on.
+    pub(crate) fn topic_names_from(&self, first: &Str) -> impl Iterator<Item = &Str> {
+        self.topic_ids.iter_from(first).map(|it| it.0)
+    }
+
     /// How many topics there are.
     pub fn topic_count(&self) -> usize {
         self.topics.len()

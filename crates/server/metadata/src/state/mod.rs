@@ -5,4 +5,4 @@ mod table;
 mod topics;
 
 pub use table::{Fate, KINDS, StateKind, manual};
-pub use topics::StateTopic;
+pub use topics::{StateTopic, topics_of_group};

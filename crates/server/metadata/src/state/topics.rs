@@ -84,9 +84,9 @@ impl StateTopic {
     }
 
     /// The configs that put a topic into the backup, when it becomes a state topic or a replacement of all its configs
-    /// omits them. Streams topics can be large, so they stay as they are.
+    /// omits them.
     pub fn backup_configs(name: &str, present: &Configs, configs: &Configs) -> Vec<(Str, Str)> {
-        let Some(kind) = StateTopic::of(name, configs).filter(|kind| !kind.is_of_streams()) else { return Vec::new() };
+        let Some(kind) = StateTopic::of(name, configs) else { return Vec::new() };
         let is_due = StateTopic::of(name, present).is_none() || is_true(present, DISKLESS);
         if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
             return Vec::new();
@@ -99,6 +99,16 @@ impl StateTopic {
         added.retain(|(key, _)| !configs.contains_key(*key));
         added.into_iter().map(|(key, value)| (Str::from_static(key), Str::from_static(value))).collect()
     }
+}
+
+/// The topics that must have all that was written before a group's offsets: a share group's dead letter topic, and the
+/// internal topics of the Streams application with this id.
+pub fn topics_of_group(image: &ClusterImage, id: &str) -> Vec<Str> {
+    let prefix = Str::from(format!("{id}-"));
+    let named = image.topic_names_from(&prefix).take_while(|name| name.starts_with(prefix.as_str()));
+    let of_streams = named.filter(|name| StateTopic::named(name).is_some_and(StateTopic::is_of_streams));
+    let dead_letters = image.config(&ConfigResource::group(Str::from(id)), "errors.deadletterqueue.topic.name");
+    of_streams.chain(dead_letters.filter(|name| image.topic(name).is_some())).cloned().collect()
 }
 
 #[cfg(test)]
@@ -135,6 +145,6 @@ mod tests {
         assert!(is_added("_schemas", "cleanup.policy=compact diskless.enable=true", compact));
         assert!(!is_added("_schemas", "", "cleanup.policy=compact diskless.enable=false"));
         assert!(!is_added("_schemas", compact, "cleanup.policy=compact segment.ms=1"));
-        assert!(!is_added("app-counts-changelog", "", compact));
+        assert!(is_added("app-counts-changelog", "", compact) && is_added("app-counts-repartition", "", ""));
     }
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use replicas::partition::{Partition, Tiered};
 use storage::Tiering;
+use tiering::Chain;
+use types::Offset;
 
 use super::clean::{SEQUENTIAL, read};
 use crate::remote::{Cursor, Remote, RemoteError};
@@ -25,21 +27,37 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Res
     log.set_tiered_end(0);
     // A follower's catalog may still list segments that a compaction has replaced.
     remote.catch_up(partition.key()).await?;
-    let mut prefix = log.begin_prefix();
     let chain = remote.chain(partition)?;
-    let offsets = chain.log().start..prefix.end();
+    prepend(remote, partition, &chain, (chain.log().start, None), is_due).await
+}
+
+/// Puts the records from `start` on in front of the local ones. That is the log start offset, or the start of a piece
+/// with the producer snapshot there. Returns false if they are no longer wanted.
+pub(super) async fn prepend(
+    remote: &Arc<Remote>,
+    partition: &Arc<Partition>,
+    chain: &Chain,
+    (start, producers): (Offset, Option<Vec<u8>>),
+    is_wanted: fn(&Partition) -> bool,
+) -> Result<bool, RemoteError> {
+    let log = partition.log().clone();
+    let mut prefix = log.begin_prefix();
+    if let Some(snapshot) = producers {
+        prefix.set_producers(snapshot);
+    }
+    let offsets = start..prefix.end();
     if chain.covered_from(offsets.start) < offsets.end {
         return Err(RemoteError::Gap(chain.covered_from(offsets.start)));
     }
     for piece in chain.within(offsets.clone()) {
         // The log start offset can be inside a batch.
-        let base = if piece.start == offsets.start { piece.segment.start } else { piece.start };
+        let base = if piece.start == chain.log().start { piece.segment.start } else { piece.start };
         tasks::block_in_place(|| prefix.begin_segment(base))?;
-        let mut cursor = Cursor::new(remote, partition, &chain, piece.start..piece.end.min(offsets.end), SEQUENTIAL);
+        let mut cursor = Cursor::new(remote, partition, chain, piece.start..piece.end.min(offsets.end), SEQUENTIAL);
         while !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
             tasks::block_in_place(|| prefix.write(&batches))?;
-            if !is_due(partition) {
+            if !is_wanted(partition) {
                 return Ok(false);
             }
         }
@@ -56,6 +74,6 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Res
     if !remote.blocking(prepend).await? {
         return Err(RemoteError::Outdated);
     }
-    tracing::info!(%partition, from = offsets.start, to = offsets.end, "downloaded the remote records of a compacted topic");
+    tracing::info!(%partition, from = offsets.start, to = offsets.end, "downloaded remote records");
     Ok(true)
 }

@@ -6,6 +6,7 @@
 //! | every replica of a compacted topic | downloads what local retention should have kept (`download`) |
 //! | leader | copies closed segments (`copy`), applies retention (`expire`), compacts (`clean`) |
 //! | new leader | compares the catalog with the store (`reconcile`) |
+//! | every replica, in a failback | downloads what a mirror truncates; the leader then deletes it (`rewind`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
 //! | leader of a partition of the catalog | deletes the segments of deleted topics (`deleted`) |
 
@@ -18,6 +19,7 @@ mod leader;
 mod local;
 mod missing;
 mod reconcile;
+mod rewind;
 pub mod start;
 
 use std::collections::BTreeMap;
@@ -187,6 +189,9 @@ impl Manager {
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
             // The last leader may have crashed before its receipt.
             self.remote.logs.partitions.store().uploads.stored.notify_one();
+        }
+        if rewind::is_due(partition) {
+            return Box::pin(rewind::run(&self.remote, partition, leader.as_ref())).await;
         }
         let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
         if let Some(leader) = leader {

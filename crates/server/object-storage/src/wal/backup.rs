@@ -21,6 +21,9 @@ use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, first_active_broker, 
 
 /// How long a controlled shutdown waits for the store.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the offsets wait for the uploads that they depend on, normally and in a controlled shutdown.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
+const FLUSH_HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Google Cloud Storage and others take one write of an object in a second.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -85,7 +88,7 @@ impl Wal {
     /// Writes the offsets of these partitions of `__consumer_offsets` again.
     pub(super) async fn renew_offsets(&self, is_lost: impl Fn(i32) -> bool) {
         self.backed_up.offsets.lock().await.retain(|number, _| !is_lost(*number));
-        self.until_written("offsets", || self.back_up_offsets()).await;
+        self.until_written("offsets", || self.back_up_offsets(HOLD_TIMEOUT)).await;
     }
 
     /// Compares the marks with their object again.
@@ -144,7 +147,7 @@ impl Wal {
         let mut share_partitions = 0;
         loop {
             self.next_offsets_backup(self.interval("vltava.backup.offsets.interval.ms"), &mut share_partitions).await;
-            self.until_written("offsets", || self.back_up_offsets()).await;
+            self.until_written("offsets", || self.back_up_offsets(HOLD_TIMEOUT)).await;
         }
     }
 
@@ -162,8 +165,9 @@ impl Wal {
         }
     }
 
-    async fn back_up_offsets(&self) -> Result<(), Failure> {
+    async fn back_up_offsets(&self, hold: Duration) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.offsets.lock().await;
+        let mut waiting = None;
         let topic = self.logs.partitions.topic(CONSUMER_OFFSETS).filter(|_| self.has_backup());
         for partition in topic.map(|it| it.partitions()).unwrap_or_default() {
             let (number, epoch, end) = (partition.number(), partition.leader_epoch(), partition.log_end());
@@ -176,19 +180,21 @@ impl Wal {
                 continue;
             }
             let (groups, now_ms) = (self.groups.clone(), self.logs.clock.now_ms());
-            let encode = move || {
-                let records = groups.offset_records(number).map(|offsets| [offsets, shares].concat());
-                records.map(|it| objects::encode_offsets(&it, epoch, now_ms)).transpose().map_err(Failure::Local)
-            };
-            let Some(content) = self.blocking(encode).await? else { continue };
+            let Some(offsets) = self.blocking(move || Ok(groups.offset_records(number))).await? else { continue };
+            let mut records = [offsets, shares].concat();
+            let held = Box::pin(self.hold_offsets(number, &mut records, tasks::now() + hold)).await?;
+            let encode = move || objects::encode_offsets(&records, epoch, now_ms).map_err(Failure::Local);
+            let content = self.blocking(encode).await?;
             let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
             self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
             self.note_backup(|it| _ = it.offsets.insert(number, epoch));
-            if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
+            if held.is_some() {
+                waiting = held;
+            } else if uploaded.insert(number, current).is_none_or(|before| before.0 != epoch) {
                 objects::prune(&self.store, &directory).await?;
             }
         }
-        Ok(())
+        waiting.map_or(Ok(()), Err)
     }
 
     fn mark_of(&self, partition: &Arc<Partition>) -> Option<Mark> {
@@ -242,8 +248,7 @@ impl Wal {
             }
         };
         let all = async {
-            let ((), metadata, marks, offsets) =
-                tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets());
+            let ((), metadata, marks, offsets) = tokio::join!(biased; records, self.back_up_metadata(), self.back_up_marks(), self.back_up_offsets(FLUSH_HOLD_TIMEOUT));
             metadata.and(marks).and(offsets).and(self.write_receipt().await)
         };
         if !matches!(tasks::timeout(FLUSH_TIMEOUT, all).await, Some(Ok(()))) {

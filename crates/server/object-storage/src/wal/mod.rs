@@ -10,6 +10,10 @@
 mod backup;
 mod claim;
 mod cleanup;
+mod diverged;
+mod group_offsets;
+mod held_offsets;
+mod losses;
 mod objects;
 mod orphans;
 mod rebuild;
@@ -26,9 +30,12 @@ mod uploader;
 mod watch;
 
 pub use claim::{Claim, ClaimError, Claimed, dismiss_loss, owning_cluster};
+pub use held_offsets::stored_end_tags;
+pub use losses::{LostOffsets, ReportedLosses, reported_losses};
 pub use orphans::{Orphan, orphans};
 pub use rebuild::needs_rebuild;
 pub use restore::{Restore, RestoreError, Restored, RestoredPartition};
+pub use takeover::{SilentOwner, silent_owner};
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -49,7 +56,7 @@ use tiering::wal::Key;
 use tokio::time::Instant;
 use types::{Backoff, NodeId, Str};
 
-use crate::producer_ids::{RESTORED_PRODUCER_IDS, first_own_producer_id};
+use crate::producer_ids::first_own_producer_id;
 use crate::remote::{Remote, RemoteError};
 
 /// A check of the bucket's owner counts for this long. A restore waits longer before it reads the bucket.
@@ -157,6 +164,7 @@ impl Wal {
         if self.remote.is_read_only() {
             return;
         }
+        self.background.spawn(self.clone().keep_empty_replicas_listed());
         uploader::start(self);
         watch::start(self);
         self.background.spawn(self.clone().keep_metadata_backed_up());
@@ -299,8 +307,10 @@ fn has_enabled(image: &ClusterImage, (topic_id, number): Key, keys: &[&str]) -> 
         .is_some_and(|topic| keys.iter().any(|key| is_enabled(image, &topic.name, key)))
 }
 
+/// A mirrored topic is only tiered until its switch.
 fn is_diskless(image: &ClusterImage, key: Key) -> bool {
     has_enabled(image, key, &["diskless.enable"])
+        && image.topic_by_id(key.0).is_some_and(|topic| image.read_only_topic(&topic.name).is_none())
 }
 
 fn is_tiered(image: &ClusterImage, key: Key) -> bool {

@@ -28,15 +28,13 @@ impl Wal {
     }
 }
 
-/// With `diskless.enable=false`, the operator has accepted the loss. A mirrored topic cannot be diskless.
+/// With `diskless.enable=false`, the operator has accepted the loss. The source still has a mirrored topic.
 fn unprotected(image: &ClusterImage) -> Vec<Condition> {
     let topics = StateTopic::all(image)
         .filter(|(name, _, configs)| !configs.contains_key("diskless.enable") && image.read_only_topic(name).is_none());
     let conditions = topics.map(|(name, kind, _)| {
-        // A group's offsets must never be newer than its state in the bucket.
-        let direct = if kind.is_of_streams() { "never" } else { "always" };
         let cause = format!("it is not diskless, so after a restore {}", kind.effect_of_loss());
-        STATE_NOT_BACKED_UP.because(cause).topic(name).with("direct", direct)
+        STATE_NOT_BACKED_UP.because(cause).topic(name)
     });
     conditions.collect()
 }
@@ -60,7 +58,8 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
         } else if kind == StateTopic::Changelog {
             lines.push(format!(
                 "the latest offsets that belong to {name}: the Streams application applies the input since the last \
-                 backup of its offsets to that state again, even with exactly-once"
+                 backup of its offsets to that state again; with exactly-once, Vltava's library stops instead, and \
+                 `vltava kafka-streams-application-reset` rebuilds the state"
             ));
         } else if kind == StateTopic::ConnectOffsets {
             lines.push(format!(

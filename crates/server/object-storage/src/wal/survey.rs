@@ -9,7 +9,7 @@ use replicas::fetchers::Downloads;
 use store::{ErrorKind, Store, StoreError};
 use tiering::rebuild::{self, Plan, Span};
 use tiering::wal::{Key, Mark, Section, StoredLog};
-use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
+use tiering::{Cut, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
 use types::{NO_EPOCH, Offset};
 
 use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
@@ -166,10 +166,13 @@ pub(super) async fn survey(
     Ok(survey)
 }
 
-/// Adds the segments that have all three objects. Returns the names of corrupt objects.
+/// Adds the segments that have all three objects, and applies the truncations. Returns the names of corrupt objects.
 async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
     let (directory, mut corrupt) = (inventory.id.directory(), Vec::new());
     let listed = objects::retried(|| store.list(&directory)).await?;
+    for cut in listed.iter().filter_map(|it| Cut::parse(&it.name)) {
+        cut.apply(&mut inventory.sections, &mut inventory.mark, inventory.stored.as_mut());
+    }
     let size = |name: String| listed.binary_search_by(|it| it.name.cmp(&name)).ok().map(|index| listed[index].size);
     let mut paths: Vec<&str> = listed.iter().filter_map(|it| it.name.strip_suffix(MANIFEST_SUFFIX)).collect();
     paths.retain(|path| [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| size(format!("{path}{suffix}")).is_some()));

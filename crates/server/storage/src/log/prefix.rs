@@ -1,4 +1,4 @@
-//! Puts the records of a compacted log that were only in the object store back on the disk.
+//! Puts records that were only in the object store back on the disk.
 //!
 //! The new segments are written as `.tmp` files, which the next start removes. They then take the steps of a
 //! compaction together (`.cleaned`, `.swap`, their names), so after a crash the log has all of them or none.
@@ -27,12 +27,19 @@ pub struct Prefix {
     started: Vec<Offset>,
     open: Option<CleanedSegment>,
     finished: Vec<FinishedSegment>,
+    /// The producer snapshot at its start.
+    producers: Option<Vec<u8>>,
 }
 
 impl Prefix {
     /// The offset up to which it must reach.
     pub fn end(&self) -> Offset {
         self.end
+    }
+
+    /// Sets the producer snapshot of a prefix that starts after the log start offset. A truncation replays from it.
+    pub fn set_producers(&mut self, snapshot: Vec<u8>) {
+        self.producers = Some(snapshot);
     }
 
     /// Starts the next segment.
@@ -82,7 +89,7 @@ impl Drop for Prefix {
 }
 
 impl Log {
-    /// Starts the segments from the log start offset to the first local one.
+    /// Starts segments that end at the first local one.
     pub fn begin_prefix(&self) -> Prefix {
         Prefix {
             home: self.home.clone(),
@@ -92,6 +99,7 @@ impl Log {
             started: Vec::new(),
             open: None,
             finished: Vec::new(),
+            producers: None,
         }
     }
 
@@ -106,7 +114,9 @@ impl Log {
         before()?;
         // The store's compaction may have removed batches and tombstones anywhere in the prefix.
         self.allow_gaps(GapLimits { known: prefix.end, inherited: 0 })?;
-        self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
+        if self.options.load().compact {
+            self.update_purged(|purged| purged.offset = purged.offset.max(prefix.end))?;
+        }
         self.with_writer(|open| {
             let is_unchanged = self.is_tiered()
                 && self.truncation_count() == prefix.truncations
@@ -116,6 +126,11 @@ impl Log {
             if !is_unchanged || self.home.open_if_there(&name, Open::Read)?.is_none() {
                 return Ok(false);
             }
+            if let Some(snapshot) = &prefix.producers {
+                self.home.write(&names::file_name(first, names::SNAPSHOT), snapshot, true)?;
+                open.producers.snapshots.insert(first);
+            }
+            self.leave_journal(prefix.end)?;
             // Only the next start can finish or undo a part of the steps.
             prefix.rename_all().inspect_err(|error| self.home.health().fail(error))?;
             let segment = |it: &FinishedSegment| Arc::new(Segment::new(self.home.clone(), it.base_offset, it.size));

@@ -25,10 +25,11 @@ pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> Of
         let refused = request.topics.iter().map(|topic| echo(topic, ErrorCode::GroupAuthorizationFailed));
         return OffsetCommitResponse { topics: refused.collect(), ..OffsetCommitResponse::default() };
     }
+    let is_member = request.generation_id_or_member_epoch >= 0;
     let mut commits = Vec::new();
     let mut places = Vec::new();
     for (place, asked) in request.topics.into_iter().enumerate() {
-        match checked(&context, asked, &mut topics[place]) {
+        match checked(&context, asked, is_member, &mut topics[place]) {
             Some(commit) if !commit.partitions.is_empty() => {
                 places.push(place);
                 commits.push(commit);
@@ -76,7 +77,7 @@ fn echo(topic: &Asked, code: ErrorCode) -> Topic {
 }
 
 /// What of a topic goes to the coordinator; what does not is marked in the answer.
-fn checked(context: &Context, asked: Asked, answer: &mut Topic) -> Option<CommitTopic> {
+fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic) -> Option<CommitTopic> {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
     let topic = if by_id { image.topic_by_id(asked.topic_id) } else { image.topic(&asked.name) };
@@ -104,7 +105,7 @@ fn checked(context: &Context, asked: Asked, answer: &mut Topic) -> Option<Commit
         partitions.push(CommitPartition {
             partition: partition.partition_index,
             offset: partition.committed_offset,
-            leader_epoch: epoch_to_commit(&image, &name, partition.committed_leader_epoch),
+            leader_epoch: epoch_to_commit(&image, &name, partition.committed_leader_epoch, is_member),
             metadata: partition.committed_metadata,
         });
     }

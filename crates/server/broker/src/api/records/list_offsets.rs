@@ -89,6 +89,9 @@ async fn respond(
         Err(code) => return with(Err(code)),
     };
     let found = look_up(context, &partition, &asked, replica_id, isolation).await;
+    if is_follower && let Some(unknown_tags) = object_storage::wal::stored_end_tags(&asked.unknown_tags, &partition) {
+        return Answer { unknown_tags, ..with(found) };
+    }
     if found.is_err() || !is_follower || !start::is_requested(&asked.unknown_tags) {
         return with(found);
     }

@@ -12,6 +12,8 @@ use super::ask::{self, Error};
 use crate::request::Context;
 
 const NO_OFFSETS: Str = Str::from_static("There is no offset information to delete.");
+const MIRRORED: Str =
+    Str::from_static("A mirror would copy the offsets again: reset them, or add the group to groups.exclude.");
 
 pub(crate) async fn handle(
     context: Context,
@@ -27,7 +29,8 @@ pub(crate) async fn handle(
 
 async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> Result<Vec<Response>, Error> {
     ask::check(context, Operation::Delete, &request.group_id)?;
-    let ids: Vec<_> = request.topics.iter().map(|topic| topic_id(context, &topic.topic_name)).collect();
+    let ids: Vec<_> =
+        request.topics.iter().map(|topic| topic_id(context, &request.group_id, &topic.topic_name)).collect();
     let command = ShareCommand::DeleteOffsets(Some(ids.iter().flatten().copied().collect()));
     let failures = ask::change(context, &request.group_id, command).await?;
     let responses = request.topics.iter().zip(ids).map(|(topic, id)| {
@@ -36,16 +39,25 @@ async fn delete(context: &Context, request: &DeleteShareGroupOffsetsRequest) -> 
             topic_name: topic.topic_name.clone(),
             topic_id: id.unwrap_or(Uuid::ZERO),
             error_code: id.err().or(failure).map_or(0, ErrorCode::code),
-            error_message: (failure == Some(ErrorCode::UnknownTopicOrPartition)).then_some(NO_OFFSETS),
+            error_message: match (id, failure) {
+                (Err(ErrorCode::PolicyViolation), _) => Some(MIRRORED),
+                (_, Some(ErrorCode::UnknownTopicOrPartition)) => Some(NO_OFFSETS),
+                _ => None,
+            },
             ..Response::default()
         }
     });
     Ok(responses.collect())
 }
 
-fn topic_id(context: &Context, name: &str) -> Result<Uuid, ErrorCode> {
+fn topic_id(context: &Context, group_id: &str, name: &str) -> Result<Uuid, ErrorCode> {
     if !context.allows(Operation::Read, Resource::topic(name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    context.node.cluster.image().topic(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)
+    let image = context.node.cluster.image();
+    // A mirror would restore these offsets.
+    if mirrors::mirror_of_group(&image, group_id, Some(name)).is_some() {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    image.topic(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)
 }

@@ -89,7 +89,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mu
             partitions.push(CommitPartition {
                 partition: number,
                 offset: partition.committed_offset,
-                leader_epoch: epoch_to_commit(&image, &asked.name, partition.committed_leader_epoch),
+                leader_epoch: epoch_to_commit(&image, &asked.name, partition.committed_leader_epoch, true),
                 metadata: partition.committed_metadata.clone(),
             });
         }

@@ -37,7 +37,7 @@ use super::world::World;
 const DISKLESS: &[(&str, &str)] = &[("diskless.enable", "true")];
 const TOPICS: [(&str, i32); 3] = [("orders", 3), ("scrap", 1), (COMPACTED, 1)];
 
-fn with_store(mut shape: Shape) -> Shape {
+pub(super) fn with_store(mut shape: Shape) -> Shape {
     shape.settings.extend([
         ("vltava.store.url", "file:///simulated"),
         ("vltava.backup.offsets.interval.ms", "5000"),

@@ -23,7 +23,7 @@ impl World {
         world
     }
 
-    pub(super) fn roll(&self, broker: NodeId) {
+    pub(in crate::simulation) fn roll(&self, broker: NodeId) {
         let _node = self.executor.enter(self.machine(broker).owner);
         self.replica(broker).unwrap().log().roll().unwrap();
     }

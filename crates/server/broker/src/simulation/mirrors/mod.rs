@@ -72,8 +72,10 @@ pub(super) fn transport(config: &ClientConfig) -> Arc<dyn Transport> {
 
 impl Transport for Foreign {
     fn dial<'a>(&'a self, role: Role, address: &'a Address) -> BoxFuture<'a, Result<Dialed, PeerError>> {
-        let network = NETWORKS.with_borrow(|all| all[usize::from(self.0.contains(BACK))].clone());
+        let network = NETWORKS.with_borrow(|all| all.get(usize::from(self.0.contains(BACK))).cloned());
         Box::pin(async move {
+            // A restored cluster has its mirrors, but no other cluster.
+            let network = network.ok_or(PeerError::TimedOut)?;
             let mut dialed = Dialer { network, node: FOREIGN_HOST }.dial(role, address).await?;
             for (api, version) in [(Api::Fetch, 11), (Api::Metadata, 9)] {
                 let keys = dialed.api_versions.api_keys.iter_mut();

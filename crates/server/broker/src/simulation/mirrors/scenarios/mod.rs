@@ -6,6 +6,8 @@ mod holes;
 mod losses;
 mod operators;
 mod rehearsals;
+mod store;
+mod streams;
 
 use metadata::ConfigResource;
 use wire::{

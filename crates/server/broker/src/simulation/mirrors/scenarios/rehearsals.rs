@@ -2,19 +2,19 @@
 
 use super::*;
 
-fn rejoin() -> MirrorRequest {
+pub(super) fn rejoin() -> MirrorRequest {
     MirrorRequest { truncate: true, ..action(FORTH, "rejoin") }
 }
 
 impl World {
-    fn saved_copies(&self) -> usize {
+    pub(super) fn saved_copies(&self) -> usize {
         self.nodes().filter_map(|node| node.directories.at(0)).map(|it| it.strays().unwrap().len()).sum()
     }
 }
 
 impl Pair {
     /// The truncation of committed records is intended.
-    fn allow_truncation(&self) {
+    pub(super) fn allow_truncation(&self) {
         let mut target = self.target();
         let brokers = target.shape.brokers.clone();
         target.misformatted.extend(brokers);

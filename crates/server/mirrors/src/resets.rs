@@ -1,0 +1,50 @@
+//! An operator's reset of a group in this cluster stays, also while the group has members at the source. The group's
+//! offsets then grow stale, so the mirror reports it, and a failover names it.
+
+use types::Str;
+
+use super::Mirrors;
+use super::offsets::is_reset;
+
+/// The task that reports a note for each group that was reset in the topics.
+pub(super) const RESETS: &str = "resets";
+/// The notes of one broker.
+const MAX_NOTES: usize = 20;
+
+/// For a group that still runs at the source.
+pub(super) fn problem(id: &str, topic: &str) -> Str {
+    format!(
+        "group {id} was reset here, so its offsets of {topic} no longer follow its members at the source: to copy them \
+         again, add it to groups.exclude, delete it here, and remove it from groups.exclude"
+    )
+    .into()
+}
+
+impl Mirrors {
+    /// For the groups whose coordinator is on this broker. `topics` are in order.
+    pub(super) fn describe_resets(&self, topics: &[Str]) -> Vec<Str> {
+        let notes = self.group_ids().into_iter().filter_map(|id| {
+            let topic = self.reset_topic(&id, topics)?;
+            Some(format!("group {id} was reset here, and continues {topic} there instead of at the source's offsets"))
+        });
+        notes.take(MAX_NOTES).map(Str::from).collect()
+    }
+
+    fn reset_topic(&self, id: &Str, topics: &[Str]) -> Option<Str> {
+        let image = self.image();
+        let mut found = Vec::new();
+        self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
+            let offsets = ledger.committed_offsets(soft, id);
+            let reset = offsets.filter(|(topic, _, own)| own.is_reset && is_reset(own, self.rewound_ms(topic)));
+            found.extend(reset.map(|it| it.0.clone()));
+            let Some(group) = ledger.share_group(id) else { return };
+            for (topic_id, numbers) in group.initialized() {
+                let Some(topic) = image.topic_by_id(*topic_id) else { continue };
+                let generation = self.rewound_ms(&topic.name);
+                let was_reset = numbers.iter().any(|number| group.was_reset(*topic_id, *number, generation));
+                found.extend(was_reset.then(|| topic.name.clone()));
+            }
+        });
+        found.into_iter().find(|topic| topics.binary_search(topic).is_ok())
+    }
+}

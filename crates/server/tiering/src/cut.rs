@@ -1,0 +1,52 @@
+//! The record of a truncation below the high watermark, which only a mirror makes.
+//!
+//! WAL objects, marks and receipts are shared with other partitions, so they cannot be deleted with the records. Nor do
+//! later records replace them, because mirrored batches have the leader epochs of another cluster. So the leader leaves
+//! an empty object in the partition's directory, whose name tells a rebuild what to ignore.
+
+use types::{LeaderEpoch, Offset};
+
+use crate::PartitionId;
+use crate::wal::{Mark, Section, StoredLog};
+
+const PREFIX: &str = "truncated-";
+
+/// The leader of this epoch has truncated the log to this offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// What lower epochs have stored beyond the offset is void.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end offset after the truncation.
+    pub offset: Offset,
+}
+
+impl Cut {
+    /// The name of its object.
+    pub fn name(self, partition: &PartitionId) -> String {
+        format!("{}/{PREFIX}{}-{}", partition.directory(), self.leader_epoch, self.offset)
+    }
+
+    /// `None` for the name of another object.
+    pub fn parse(name: &str) -> Option<Cut> {
+        let (epoch, offset) = name.rsplit('/').next()?.strip_prefix(PREFIX)?.split_once('-')?;
+        Some(Cut { leader_epoch: epoch.parse().ok()?, offset: offset.parse().ok()? })
+    }
+
+    /// Removes the truncated offsets from what earlier leaders have stored about the partition.
+    pub fn apply(self, sections: &mut Vec<Section>, mark: &mut Mark, stored: Option<&mut StoredLog>) {
+        sections.retain(|it| it.leader_epoch >= self.leader_epoch || it.first < self.offset);
+        for it in sections {
+            self.lower(it.leader_epoch, [&mut it.next, &mut it.log_start, &mut it.high_watermark]);
+        }
+        self.lower(mark.leader_epoch, [&mut mark.epoch_start, &mut mark.log_start, &mut mark.tiered_end]);
+        if let Some(it) = stored {
+            self.lower(it.leader_epoch, [&mut it.start, &mut it.end]);
+        }
+    }
+
+    fn lower<const N: usize>(self, leader_epoch: LeaderEpoch, offsets: [&mut Offset; N]) {
+        if leader_epoch < self.leader_epoch {
+            offsets.into_iter().for_each(|it| *it = self.offset.min(*it));
+        }
+    }
+}
